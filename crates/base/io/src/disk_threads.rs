@@ -229,6 +229,10 @@ impl DiskThreads {
         Ok(())
     }
 
+    pub(crate) fn has_threads(&self) -> bool {
+        matches!(self.0, Kind::Pool { .. })
+    }
+
     /// Returns the number of jobs that the general pool runs in parallel.
     pub fn threads(&self) -> usize {
         match &self.0 {
@@ -378,7 +382,7 @@ static DISK_JOBS_MAX: Metric = Metric {
 #[derive(Debug)]
 struct Pool {
     name: &'static str,
-    shared: Arc<Shared>,
+    shared: Arc<JobQueue>,
     is_low_priority: bool,
     free_slots: Arc<Semaphore>,
     capacity: usize,
@@ -405,12 +409,11 @@ impl<T> JobHandle<T> {
 
 impl Drop for Pool {
     fn drop(&mut self) {
-        self.shared.queue.lock().closed = true;
-        self.shared.wake.notify_all();
+        self.shared.close();
     }
 }
 
-type Job = Box<dyn FnOnce() + Send>;
+pub(crate) type Job = Box<dyn FnOnce() + Send>;
 
 #[derive(Default)]
 struct Queue {
@@ -418,24 +421,49 @@ struct Queue {
     closed: bool,
     /// Whether a job has started since the last check for blocked threads.
     has_started_job: bool,
+    /// The threads that were started on demand.
     spare_threads: usize,
+    running_jobs: usize,
 }
 
 #[derive(Default)]
-struct Shared {
+pub(crate) struct JobQueue {
     queue: Mutex<Queue>,
     wake: Condvar,
 }
 
-impl Shared {
+impl JobQueue {
     fn push(&self, job: Job) {
         self.queue.lock().jobs.push_back(job);
         self.wake.notify_one();
     }
 
+    /// Like [`Self::push`], but starts another thread if all are busy. If no thread exists and none can be started, the
+    /// caller runs the jobs.
+    pub(crate) fn push_and_grow(self: &Arc<Self>, job: Job, name: &str, threads_max: usize) {
+        let mut queue = self.queue.lock();
+        queue.jobs.push_back(job);
+        let index = queue.spare_threads;
+        if queue.running_jobs + queue.jobs.len() > index && index < threads_max {
+            let shared = self.clone();
+            let builder = thread::Builder::new().name(format!("{name}-{index}"));
+            queue.spare_threads += usize::from(log_spawn_failure(builder.spawn(move || shared.run_jobs())).is_ok());
+        }
+        let stranded = (queue.spare_threads == 0).then(|| std::mem::take(&mut queue.jobs));
+        drop(queue);
+        self.wake.notify_one();
+        stranded.into_iter().flatten().for_each(DiskThreads::allow_inline_sync);
+    }
+
+    /// Lets the threads exit once the queue is empty.
+    pub(crate) fn close(&self) {
+        self.queue.lock().closed = true;
+        self.wake.notify_all();
+    }
+
     fn run_jobs(&self) {
+        let mut queue = self.queue.lock();
         loop {
-            let mut queue = self.queue.lock();
             let mut has_released = false;
             let job = loop {
                 if let Some(job) = queue.jobs.pop_front() {
@@ -452,15 +480,16 @@ impl Shared {
                     has_released = true;
                 }
             };
-            drop(queue);
-            job();
+            queue.running_jobs += 1;
+            MutexGuard::unlocked(&mut queue, job);
+            queue.running_jobs -= 1;
         }
     }
 }
 
-impl std::fmt::Debug for Shared {
+impl std::fmt::Debug for JobQueue {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Shared")
+        f.debug_struct("JobQueue")
             .field("queued", &self.queue.lock().jobs.len())
             .finish()
     }

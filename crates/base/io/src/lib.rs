@@ -34,6 +34,7 @@ pub mod time;
 mod turns;
 mod wake_gated;
 pub mod watch;
+mod writer_threads;
 
 pub use backoff::Backoff;
 pub use bundle::{Io, block_on, block_on_new_thread};
@@ -62,3 +63,4 @@ pub use thread_handle::{SuspendGuard, ThreadHandle};
 pub use thread_replacer::ThreadReplacer;
 pub use turns::{ArrivalTracker, TurnBudget, end_of_turn, record_replication};
 pub use wake_gated::WakeGated;
+pub use writer_threads::WriterThreads;

@@ -1,4 +1,4 @@
-//! Replaces the network threads that a hung disk blocks, and disconnects their clients so that they reconnect to other threads.
+//! Replaces the network threads that a hung disk blocks. Once another broker has taken over, also disconnects their clients.
 //!
 //! A thread is blocked if it does not run an empty task between two checks, which a thread that is merely saturated does. After
 //! the hang, the spare threads keep their connections but receive no new ones, and the next hang reuses them.
@@ -53,9 +53,27 @@ impl ThreadReplacer {
         }
         self.probes.resize_with(self.threads.len(), Probe::default);
         for (index, probe) in self.probes.iter_mut().enumerate() {
-            probe.check(index, &self.threads.thread(index));
+            probe.check(&self.threads.thread(index));
         }
         self.resize()
+    }
+
+    /// Closes the connections of the threads that stay blocked, so that their clients look for the new leaders. This fails
+    /// their requests in flight, so call it only after a leader change.
+    pub fn disconnect_blocked(&self) {
+        for (index, probe) in self.probes.iter().enumerate() {
+            if probe.missed_checks < CHECKS_BEFORE_DISCONNECT {
+                continue;
+            }
+            let connections = self.threads.thread(index).sockets.shut_down();
+            if connections > 0 {
+                tracing::warn!(
+                    thread = index,
+                    connections,
+                    "closed the connections of a network thread that a hung disk blocks"
+                );
+            }
+        }
     }
 
     /// Extends the range of usable threads by one for each blocked thread in it. The pool itself skips the blocked ones.
@@ -73,28 +91,18 @@ impl Probe {
         self.missed_checks > 0
     }
 
-    fn check(&mut self, index: usize, thread: &ThreadHandle) {
+    fn check(&mut self, thread: &ThreadHandle) {
         if self.task.as_ref().is_none_or(TaskHandle::is_finished) {
             self.task = Some(thread.spawn(TaskKind::NetworkTurns, |_| std::future::ready(())));
             self.missed_checks = 0;
             return;
         }
         self.missed_checks += 1;
-        if self.missed_checks >= CHECKS_BEFORE_DISCONNECT {
-            let connections = thread.sockets.shut_down();
-            if connections > 0 {
-                tracing::warn!(
-                    thread = index,
-                    connections,
-                    "closed the connections of a network thread that a hung disk blocks"
-                );
-            }
-        }
     }
 }
 
-/// A write that is only slow for a few seconds must not disconnect any client.
-const CHECKS_BEFORE_DISCONNECT: usize = 3;
+/// A thread that has missed a single check may only be saturated.
+const CHECKS_BEFORE_DISCONNECT: usize = 2;
 /// Each configured thread may have one spare. This many more replace spares that are blocked in turn.
 const EXTRA_SPARES_MAX: usize = 4;
 
@@ -131,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_are_disconnected_only_if_their_thread_stays_blocked_during_a_hang() {
+    fn clients_are_disconnected_only_on_request_and_if_their_thread_stays_blocked() {
         let io = Io::real(1).unwrap();
         let test = async {
             let (threads, mut replacer) = start(1);
@@ -147,10 +155,13 @@ mod tests {
             accepted.assign_to(&threads.thread(0));
             let server = accepted.into_stream().unwrap();
             let _suspended = threads.thread(0).suspend();
-            for is_disk_hung in [false, false, false, false, true, true, true, true] {
-                assert!(!server.is_shut_down());
+            for is_disk_hung in [false, false, false, false, true, true] {
                 replacer.check(is_disk_hung).unwrap();
+                replacer.disconnect_blocked();
             }
+            (0..10).for_each(|_| replacer.check(true).unwrap());
+            assert!(!server.is_shut_down());
+            replacer.disconnect_blocked();
             assert!(server.is_shut_down());
             let mut received = Vec::<u8>::with_capacity(1);
             let read = time::timeout(Duration::from_secs(60), client.read_buf(&mut received)).await;

@@ -115,7 +115,7 @@ struct Lifecycle {
 
 impl BrokerLifecycle {
     /// Starts the lifecycle task. `updates` delivers all metadata changes, `offline` delivers the failed log directories,
-    /// and `cordoned` returns the currently cordoned log directories. `resign_leadership` may block on disk I/O.
+    /// and `cordoned` returns the currently cordoned log directories.
     pub fn start(
         io: &Io,
         config: BrokerLifecycleConfig,
@@ -296,7 +296,6 @@ impl Lifecycle {
                 let is_impaired = self.config.session.impairment().is_some();
                 let request = self.build_heartbeat(epoch, is_impaired);
                 let fallback = self.build_fallback(&request);
-                let disk_threads = self.io.disk_threads.clone();
                 let resign_leadership = self.resign_leadership.clone();
                 Box::pin(async move {
                     let is_not_controller =
@@ -307,12 +306,7 @@ impl Lifecycle {
                     // A fenced broker has lost its leaderships, even if its metadata does not show that yet. It can be
                     // elected again only after the next heartbeat.
                     if is_running && result.as_ref().is_ok_and(is_fenced) {
-                        if is_impaired {
-                            // A hung disk may occupy every thread of the general pool.
-                            disk_threads.run_remote_call(move || resign_leadership()).await;
-                        } else {
-                            disk_threads.run(move || resign_leadership()).await;
-                        }
+                        resign_leadership();
                     }
                     Response::Heartbeat(result, request.offline_log_dirs)
                 })

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use klamm_io::{Io, Monotonic, TaskKind, time, watch};
 use klamm_quorum::QuorumStatus;
+use klamm_replica::Lease;
 
 /// The broker's view of its session. Clones share it.
 #[derive(Clone, Debug)]
@@ -18,6 +19,7 @@ pub struct BrokerSession {
     /// The session timeout that a Klamm controller reported last, or 0.
     controller_timeout_ms: Arc<AtomicU64>,
     expires_at: Arc<AtomicU64>,
+    lease_expires_at: Arc<AtomicU64>,
     is_hung: Arc<AtomicBool>,
     is_unreachable: Arc<AtomicBool>,
     is_demoted: Arc<AtomicBool>,
@@ -44,6 +46,7 @@ impl BrokerSession {
             timeout,
             controller_timeout_ms: Arc::default(),
             expires_at: Arc::new(AtomicU64::new(u64::MAX)),
+            lease_expires_at: Arc::new(AtomicU64::new(u64::MAX)),
             is_hung: Arc::default(),
             is_unreachable: Arc::default(),
             is_demoted: Arc::default(),
@@ -85,6 +88,16 @@ impl BrokerSession {
                 .is_none_or(|quorum| quorum.borrow().has_live_leader);
             self.in_contact_until
                 .store(if has_contact { until.0 } else { 0 }, Ordering::Relaxed);
+        }
+    }
+
+    pub fn lease(&self, now: Monotonic) -> Lease {
+        if now.0 >= self.lease_expires_at.load(Ordering::Relaxed) {
+            Lease::Expired
+        } else if self.expires_at.load(Ordering::Relaxed) == RELINQUISHED {
+            Lease::Relinquished
+        } else {
+            Lease::Valid
         }
     }
 

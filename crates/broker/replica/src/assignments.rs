@@ -95,9 +95,7 @@ impl DirectoryAssignments {
             after != change.before.and_then(directory) || after == Some(Uuid::LOST_DIRECTORY)
         });
         let hosted = reassigned.filter_map(|change| self.table.identified(change.topic.id, change.partition));
-        let corrections = hosted
-            .filter(|partition| !partition.is_outdated())
-            .filter_map(|partition| self.misplaced(&partition, image));
+        let corrections = hosted.filter_map(|partition| self.misplaced(&partition, image));
         // A later assignment of a replica replaces an earlier one.
         let mut assignments = self.election_triggers(delta);
         assignments.extend(corrections);
@@ -128,7 +126,6 @@ impl DirectoryAssignments {
         let opened = std::mem::take(&mut progress.new);
         let misplaced = opened
             .iter()
-            .filter(|partition| !partition.is_outdated())
             .filter_map(|partition| self.misplaced(partition, &progress.image));
         let mut misplaced: Vec<DirectoryAssignment> = misplaced.collect();
         misplaced.append(&mut progress.relocated);

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use foldhash::quality::FixedState;
 use klamm_io::Disk;
 use klamm_log::{
-    CleanShutdown, DirKind, LogDir, LogError, OffsetCheckpoint, Offsets, OpenState, PartitionLog, partition_metadata,
+    CleanShutdown, DirKind, LogDir, LogError, LogSnapshot, OffsetCheckpoint, Offsets, OpenState, partition_metadata,
 };
 use klamm_types::{Offset, TopicPartition, Uuid};
 use parking_lot::Mutex;
@@ -138,14 +138,20 @@ impl Directory {
         &self.disk_guard
     }
 
-    /// Returns whether the disk is too slow to accept appends.
+    /// Returns whether a job of the disk is overdue, or has recently returned late.
     pub(crate) fn is_stalled(&self) -> bool {
-        self.disk_guard.latency().is_stalled()
+        self.disk_guard.health().is_stalled()
     }
 
     /// Returns whether the disk has stopped responding. Takes no lock.
     pub fn is_hung(&self) -> bool {
-        self.disk_guard.latency().is_hung()
+        self.disk_guard.health().is_hung()
+    }
+
+    /// Returns whether the disk has been hanging for so long that operators and their tools must know.
+    pub fn has_lasting_hang(&self) -> bool {
+        const REPORTED_HANG: std::time::Duration = std::time::Duration::from_secs(5);
+        self.disk_guard.health().hung_for() >= REPORTED_HANG
     }
 
     pub fn log_dir(&self) -> &Arc<LogDir> {
@@ -204,15 +210,14 @@ impl Directory {
 
     /// Keeps the checkpoint entries of a log that goes offline without being closed. The next startup then treats the
     /// shutdown as unclean.
-    pub(crate) fn keep_abandoned_log(&self, log: &PartitionLog) {
+    pub(crate) fn keep_abandoned_log(&self, partition: &TopicPartition, log: &LogSnapshot) {
         self.mark_unclosed();
         let mut found = self.found.lock();
-        let partition = log.topic_partition();
         found.partitions.insert(partition.clone());
         found.damaged.insert(partition.clone());
         found
             .recovery_points
-            .insert(partition.clone(), log.verified_recovery_point());
+            .insert(partition.clone(), log.status().verified_recovery_point);
         found.log_starts.insert(partition.clone(), log.log_start_offset());
     }
 
@@ -256,12 +261,12 @@ impl Directory {
         };
         if checkpointed.get(checkpoint.file_name()) != Some(&hash) {
             checkpointed.remove(checkpoint.file_name());
-            if !self.probe_latency() {
+            if !self.is_responsive() {
                 return Ok(false);
             }
             let entries = offsets.iter().map(|(partition, offset)| (*partition, offset));
             let write = || self.log_dir.write_checkpoint(checkpoint, entries);
-            self.disk_guard.latency().track_sync(write)?;
+            self.disk_guard.health().track_sync(write)?;
             checkpointed.insert(checkpoint.file_name(), hash);
         }
         Ok(true)
@@ -274,15 +279,19 @@ impl Directory {
         has_evidence && !*self.is_marker_removed.lock()
     }
 
-    /// Probes the disk with a write and returns whether the write latency is normal. This call blocks. It is meant for disk
-    /// threads that are about to do a write that other threads will wait for.
-    pub(crate) fn probe_latency(&self) -> bool {
-        let pace = self.disk_guard.latency();
-        if !pace.is_stalled() {
-            // Ignore errors here, because the write that follows the probe detects them.
-            let _ = pace.measure(|| self.log_dir.touch_reserve());
+    /// Writes one byte, so that the watchdog notices a hang. Blocks on disk I/O.
+    pub(crate) fn probe(&self) {
+        // Ignore errors here, because the next write of a log detects them.
+        let _ = self.disk_guard.health().track(|| self.log_dir.touch_reserve());
+    }
+
+    /// Returns whether the disk is not stalled and completes a probe. Disk threads call this before a sync that other threads
+    /// will wait for, because the watchdog notices a hung probe much earlier than a hung sync.
+    pub(crate) fn is_responsive(&self) -> bool {
+        if !self.is_stalled() {
+            self.probe();
         }
-        !pace.is_stalled()
+        !self.is_stalled()
     }
 
     /// Removes the partitions that are not in `hosted` from checkpoints whose last write failed on a full or slow disk.

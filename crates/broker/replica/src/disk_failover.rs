@@ -129,7 +129,7 @@ impl DiskFailover {
         for (directory, suspension) in &mut self.disks {
             let disk = directory.disk_guard();
             let path = directory.log_dir().path().display();
-            let hung_for = disk.latency().hung_for();
+            let hung_for = disk.health().hung_for();
             let is_suspended = suspension.update(hung_for >= self.timeout, directory.is_stalled());
             if is_suspended && !disk.is_suspended() {
                 tracing::error!(
@@ -151,7 +151,7 @@ impl DiskFailover {
         let mut disks = std::mem::take(&mut self.disks);
         for (directory, suspension) in disks.iter_mut().filter(|(_, suspension)| suspension.has_aliases) {
             let disk = directory.disk_guard();
-            let phase = match (disk.is_suspended(), disk.latency().has_overdue_call()) {
+            let phase = match (disk.is_suspended(), disk.health().has_overdue_job()) {
                 (true, true) => Phase::Hung,
                 (true, false) => Phase::Recovering,
                 (false, _) => Phase::Resumed,
@@ -261,7 +261,7 @@ impl DiskFailover {
         let can_assign = image.metadata_version().supports_directory_assignment()
             && registration.directory(node) != Some(Uuid::LOST_DIRECTORY)
             && self.move_table.copy_of(partition).is_none();
-        let is_overdue = disk.latency().hung_for() >= self.timeout + ASSIGNMENT_TIMEOUT;
+        let is_overdue = disk.health().hung_for() >= self.timeout + ASSIGNMENT_TIMEOUT;
         actions.needs_fencing |= is_leader && (!can_assign || is_overdue);
         let must_leave = is_leader || (self.suspends_followers && registration.isr.len() > config.in_sync_min);
         if can_assign && must_leave {

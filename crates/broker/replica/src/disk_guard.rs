@@ -3,18 +3,18 @@
 //! throttled and then rejected. Writes by followers and coordinators are rejected only when much less space is left. Reads,
 //! retention and compaction continue, so space can be freed.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
-use klamm_io::DiskSpace;
 use klamm_io::sharding::Striped;
+use klamm_io::{DiskSpace, Io, WriterThreads};
 use klamm_log::LogDir;
 use klamm_types::Uuid;
 
+use crate::disk_health::DiskHealth;
 use crate::partition::PartitionQueue;
 use crate::sync_limit::SyncLimit;
 use crate::write_backlog::WriteBacklog;
-use crate::write_latency::WriteLatency;
 
 #[derive(Debug)]
 pub(crate) struct DiskGuard {
@@ -27,7 +27,8 @@ pub(crate) struct DiskGuard {
     uncharged: Striped<AtomicI64>,
     /// Whether the last check of free space found too little for producers.
     is_full: AtomicBool,
-    latency: WriteLatency,
+    health: DiskHealth,
+    writers: OnceLock<WriterThreads>,
     backlog: WriteBacklog,
     sync_limit: SyncLimit,
     /// The leaders on this disk whose acknowledgements wait for a sync, each listed once.
@@ -54,7 +55,8 @@ impl DiskGuard {
             allowance: AtomicI64::new(0),
             uncharged: Striped::default(),
             is_full: AtomicBool::new(false),
-            latency: WriteLatency::default(),
+            health: DiskHealth::default(),
+            writers: OnceLock::new(),
             backlog: WriteBacklog::default(),
             sync_limit: SyncLimit::default(),
             group_commits: PartitionQueue::default(),
@@ -67,8 +69,28 @@ impl DiskGuard {
         self.directory_id
     }
 
-    pub(crate) fn latency(&self) -> &WriteLatency {
-        &self.latency
+    pub(crate) fn health(&self) -> &DiskHealth {
+        &self.health
+    }
+
+    /// Provides the writer threads. Call it before the first partition is opened.
+    pub(crate) fn create_writers(&self, io: &Io) {
+        self.writers.get_or_init(|| WriterThreads::new(io, self.log_dir.path()));
+    }
+
+    pub(crate) fn writers(&self) -> &WriterThreads {
+        self.writers
+            .get()
+            .expect("a log directory with partitions must have writer threads")
+    }
+
+    pub(crate) fn simulates_hang(&self) -> bool {
+        self.writers.get().is_some_and(WriterThreads::simulates_hang)
+    }
+
+    /// Returns whether the thread that receives a write may run it.
+    pub(crate) fn is_quick(&self) -> bool {
+        !self.health.is_slow() && !self.simulates_hang()
     }
 
     /// Returns whether the disk's replicas are reported as offline because the disk hangs or has just recovered.
@@ -90,7 +112,7 @@ impl DiskGuard {
 
     /// Returns whether the disk is too slow or too full for appends. Makes no disk call.
     pub(crate) fn blocks_appends(&self) -> bool {
-        self.latency.is_stalled() || self.backlog.is_full() || self.is_full.load(Ordering::Relaxed)
+        self.health.is_stalled() || self.backlog.is_full() || self.is_full.load(Ordering::Relaxed)
     }
 
     pub(crate) fn group_commits(&self) -> &PartitionQueue {
@@ -140,7 +162,7 @@ impl DiskGuard {
 
     /// Returns the disk's total and usable space if the free space is below the reserve, and `None` otherwise.
     pub(crate) fn space_below_reserve(&self) -> Option<DiskSpace> {
-        let space = self.latency.track(|| self.log_dir.space()).ok()?;
+        let space = self.health.track(|| self.log_dir.space()).ok()?;
         (space.usable < self.reserve(space)).then_some(space)
     }
 
@@ -150,7 +172,7 @@ impl DiskGuard {
 
     #[cold]
     fn check_space(&self, bytes: u64, writer: Writer) -> Option<u32> {
-        let Ok(space) = self.latency.track(|| self.log_dir.space()) else {
+        let Ok(space) = self.health.track(|| self.log_dir.space()) else {
             // Free space cannot be read, so admit the write and let it report any error.
             return Some(0);
         };

@@ -106,8 +106,8 @@ impl FailureHandler {
         let path = directory.log_dir().path().display();
         tracing::error!(target: "kafka.log.LogManager", "Stopping serving logs in dir {path}: {reason}");
         for partition in self.table.all().into_iter().chain(self.move_table.copies()) {
-            // Another disk may hang with a partition locked. A concurrent move checks its destination after the swap.
-            if partition.disk().directory_id() == id && partition.fail_in(id) {
+            // A concurrent move checks its destination after the swap.
+            if partition.fail_in(id) {
                 self.stop_fetching(&partition);
             }
         }
@@ -149,7 +149,7 @@ impl FailureHandler {
 
     /// Takes a partition offline until the next start because it violated an invariant. Its files are not changed.
     fn take_offline(&self, partition: &Partition, violation: &str) {
-        let Some(log) = partition.take_log() else {
+        let Some(log) = partition.go_offline() else {
             return;
         };
         self.invariant_violations.fetch_add(1, Ordering::Relaxed);
@@ -160,7 +160,7 @@ impl FailureHandler {
             partition.name(), self.context.node_id, log.dir().display()
         );
         if let Some(directory) = self.directories.get(partition.directory_id()) {
-            directory.keep_abandoned_log(&log);
+            directory.keep_abandoned_log(partition.name(), &log);
             self.context.work.mark_checkpoints_stale();
         }
         let hosted = self.table.identified(partition.topic_id(), partition.name().partition);

@@ -18,6 +18,7 @@ mod directory;
 mod directory_removal;
 mod disk_failover;
 mod disk_guard;
+mod disk_health;
 mod epoch_query;
 mod failures;
 mod fetcher;
@@ -41,6 +42,7 @@ mod partition;
 mod readiness;
 mod reading;
 mod remote_tier;
+mod removed_replica;
 mod replica_manager;
 mod strays;
 mod sync_limit;
@@ -49,7 +51,6 @@ mod topic_table;
 mod waiting;
 mod wake_batch;
 mod write_backlog;
-mod write_latency;
 
 pub use assignments::NewPartitions;
 pub use copy_budget::{CopyBudget, Ticket};
@@ -66,9 +67,9 @@ pub use mirror_state::MirrorStateReader;
 pub use moves::{DirectoryMoves, MoveError, MovingReplica};
 pub use partition::{
     Append, AppendResult, AppendResults, Commit, FetchClock, FetchEffect, FetchPosition, FetchResult, Follower,
-    FollowerStep, IdleFetch, Isolation, IsrChange, IsrProposal, Leader, LogEnds, MirrorLeader, MirrorLog, OffsetQuery,
-    Partition, PartitionConfig, PartitionError, Read, ReadFrom, ReadRequest, ReplicaFetch, ReplicaStatus, ReplicaView,
-    Submission, TieredReplica, Traffic, TrafficCounters,
+    FollowerStep, IdleFetch, Isolation, IsrChange, IsrProposal, Leader, Lease, LogEnds, MirrorLeader, MirrorLog,
+    OffsetQuery, Partition, PartitionConfig, PartitionError, PendingWrite, Read, ReadFrom, ReadRequest, ReplicaFetch,
+    ReplicaStatus, ReplicaView, Submission, TieredReplica, Traffic, TrafficCounters,
 };
 pub use readiness::{Leadership, Readiness};
 pub use reading::{MultiRead, ReadLimits};
@@ -76,6 +77,5 @@ pub use remote_tier::{
     RemoteError, RemoteRead, RemoteRecords, RemoteTier, RemoteUsage, SearchFuture, StateQuery, TimeQuery,
 };
 pub use replica_manager::ReplicaManager;
-pub use sync_limit::SyncLimit;
 pub use waiting::{Event, Events, Interest, ParkGuard, ReadyQueue, WaitQueue, Wake};
 pub use wake_batch::batch_fetch_wakeups;

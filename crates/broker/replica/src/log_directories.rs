@@ -28,7 +28,7 @@ impl LogDirectories {
         let config = context.config();
         for disk_guard in directories.iter().map(|directory| directory.disk_guard()) {
             disk_guard.set_reserve(config.get(keys::KLAMM_DISK_RESERVE));
-            disk_guard.latency().set_clock(context.io.clock.clone());
+            disk_guard.create_writers(&context.io);
         }
         Arc::new(Self {
             context: context.clone(),
@@ -55,12 +55,6 @@ impl LogDirectories {
     /// Maps the offline alias of a log directory to the directory's ID, and returns any other ID unchanged.
     pub(crate) fn resolve_alias(&self, id: Uuid) -> Uuid {
         self.get(id.offline_alias()).map_or(id, |directory| directory.id())
-    }
-
-    /// Returns the log directories whose disks are stalled.
-    pub(crate) fn stalled(&self) -> impl Iterator<Item = &Arc<Directory>> {
-        let is_stalled = |directory: &&Arc<Directory>| directory.is_stalled();
-        self.directories.iter().filter(is_stalled)
     }
 
     pub(crate) fn get(&self, id: Uuid) -> Option<&Arc<Directory>> {

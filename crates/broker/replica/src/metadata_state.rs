@@ -54,11 +54,6 @@ impl MetadataState {
         })
     }
 
-    /// Returns the number of partitions with disk work, or `None` if the state stays locked for `timeout`.
-    pub(crate) fn busy_count(&self, timeout: std::time::Duration) -> Option<usize> {
-        Some(self.state.try_lock_for(timeout)?.busy_count())
-    }
-
     pub(crate) fn lock(&self) -> MutexGuard<'_, MetadataProgress> {
         self.state.lock()
     }
@@ -138,13 +133,13 @@ pub(crate) struct MetadataProgress {
     running: BTreeSet<u64>,
 }
 
-/// The kind of disk work in progress for a partition, with its log directory.
+/// The kind of disk work in progress for a partition. An opening names its log directory.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum DiskJob {
     Open(Uuid),
     /// The log is being opened again after an attempt ran out of disk space or file descriptors.
     Retry(Uuid),
-    Remove(Uuid),
+    Remove,
     /// The partition's directories, in any log directory, are being checked for whether they are strays.
     StrayCheck,
 }

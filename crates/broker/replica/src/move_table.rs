@@ -26,7 +26,7 @@ pub(crate) struct Move {
     /// The future replica.
     pub(crate) copy: Arc<Partition>,
     /// The old log after the swap, until it is renamed for deletion.
-    pub(crate) replaced: Mutex<Option<PartitionLog>>,
+    pub(crate) replaced: Mutex<Option<Box<PartitionLog>>>,
     /// Whether the future log has caught up once. From then on, the new directory is reported to the controller.
     pub(crate) was_caught_up: AtomicBool,
     /// Rate-limits reports of the new directory to the controller.
@@ -52,12 +52,6 @@ impl MoveTable {
 
     pub(crate) fn all(&self) -> Vec<Arc<Move>> {
         self.running.lock().values().cloned().collect()
-    }
-
-    /// Ends the replica's move, if any, and returns its leftover logs.
-    pub(crate) fn remove_and_take_logs(&self, replica: &Partition) -> Vec<PartitionLog> {
-        let ended = self.end(replica);
-        ended.map(|ended| ended.take_logs()).unwrap_or_default()
     }
 
     /// Unregisters the replica's move, if any.
@@ -99,13 +93,12 @@ impl MoveTable {
 }
 
 impl Move {
-    /// Takes the future log, or the old log if the swap has just happened.
+    /// Takes the future log, or the old log if the swap has just happened. Blocks, so it is only for disk threads.
     pub(crate) fn take_logs(&self) -> Vec<PartitionLog> {
-        // Take the future log first. A swap in progress holds the future log's lock, so this call waits until the swap is
-        // done.
-        let copy = self.copy.resign();
+        // Take the future log first. A swap in progress has the future log, so this call waits until the swap is done.
+        let copy = self.copy.resign_blocking();
         let replaced = self.replaced.lock().take();
-        copy.into_iter().chain(replaced).collect()
+        copy.into_iter().chain(replaced).map(|log| *log).collect()
     }
 }
 

@@ -7,8 +7,7 @@ use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use klamm_io::watch;
 use klamm_types::{LeaderEpoch, Offset, PartitionId, Uuid};
 
-use crate::log_directories::LogDirectories;
-use crate::metadata_state::{DiskJob, MetadataProgress, MetadataState};
+use crate::metadata_state::{DiskJob, MetadataProgress};
 use crate::topic_table::TopicTable;
 
 /// A partition that this broker must lead, and the first leader epoch of that leadership.
@@ -18,8 +17,6 @@ pub type Leadership = (Uuid, PartitionId, LeaderEpoch);
 #[derive(Debug)]
 pub struct Readiness {
     table: Arc<TopicTable>,
-    directories: Arc<LogDirectories>,
-    metadata: Arc<MetadataState>,
     /// The offset of the last metadata record that was applied to the partition roles. It is `i64::MAX` until the first
     /// offset is reported.
     applied_offset: AtomicI64,
@@ -30,38 +27,21 @@ pub struct Readiness {
 }
 
 impl Readiness {
-    pub(crate) fn new(
-        table: &Arc<TopicTable>,
-        directories: &Arc<LogDirectories>,
-        metadata: &Arc<MetadataState>,
-    ) -> Arc<Self> {
+    pub(crate) fn new(table: &Arc<TopicTable>) -> Arc<Self> {
         Arc::new(Self {
             table: table.clone(),
-            directories: directories.clone(),
-            metadata: metadata.clone(),
             applied_offset: AtomicI64::new(i64::MAX),
             busy: AtomicUsize::default(),
             changes: watch::Sender::new(0),
         })
     }
 
-    /// Updates readiness after a change of roles or disk latency. Work on a slow or full disk is not counted, so that
-    /// no request waits for it.
+    /// Updates readiness after a change of roles. Work on a full disk is not counted, so that no request waits for it.
     pub(crate) fn update(&self, progress: &MetadataProgress) {
-        let stalled: Vec<Uuid> = self.directories.stalled().map(|directory| directory.id()).collect();
-        let is_on_healthy_disk = |job: &&DiskJob| match job {
-            DiskJob::Open(directory) | DiskJob::Remove(directory) => !stalled.contains(directory),
-            DiskJob::StrayCheck => true,
-            DiskJob::Retry(_) => false,
-        };
-        let busy = progress.busy.values().filter(is_on_healthy_disk).count();
+        let jobs = progress.busy.values();
+        let busy = jobs.filter(|job| !matches!(job, DiskJob::Retry(_))).count();
         self.busy.store(busy, Ordering::Release);
         self.changes.send_modify(|changes| *changes += 1);
-    }
-
-    /// Updates readiness when a disk becomes slow or recovers.
-    pub(crate) fn refresh(&self) {
-        self.update(&self.metadata.lock());
     }
 
     /// Records that the roles reflect the metadata up to `last_offset`.
@@ -92,7 +72,7 @@ impl Readiness {
     pub async fn wait_for_leaderships(&self, leaderships: &[Leadership], published: Offset) {
         let is_led = |(topic_id, partition, epoch): &Leadership| {
             let hosted = self.table.identified(*topic_id, *partition);
-            hosted.is_some_and(|hosted| hosted.is_disk_hung() || hosted.leader_epoch() >= *epoch)
+            hosted.is_some_and(|hosted| hosted.leader_epoch() >= *epoch)
         };
         self.wait_until(|| leaderships.iter().all(is_led) || !self.is_behind(published))
             .await;

@@ -172,7 +172,7 @@ impl MultiRead {
 
     fn read(&self, partition: &Partition, request: ReadRequest) -> Result<Read, PartitionError> {
         let left = self.limits.max_bytes.saturating_sub(self.bytes);
-        partition.read_unless_hung(ReadRequest {
+        partition.read(ReadRequest {
             max_bytes: request.max_bytes.min(u32::try_from(left).unwrap_or(u32::MAX)),
             min_one_message: self.bytes == 0,
             ..request

@@ -1,4 +1,4 @@
-//! Limits the disk threads that the rolls, flushes and group commits of one disk occupy, so that a slow disk leaves threads
+//! Limits the disk threads that the flushes and group commits of one disk occupy, so that a slow disk leaves threads
 //! for the other disks. Jobs wait for the limit before they are queued, in arrival order.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,7 +9,7 @@ use tokio::sync::Semaphore;
 
 /// A handle to one disk's limit. The disk has no limit until it is assigned one.
 #[derive(Clone, Debug, Default)]
-pub struct SyncLimit(Arc<OnceLock<Permits>>);
+pub(crate) struct SyncLimit(Arc<OnceLock<Permits>>);
 
 #[derive(Debug)]
 struct Permits {
@@ -29,20 +29,8 @@ impl SyncLimit {
         permits.semaphore.add_permits(jobs_max.saturating_sub(previous));
     }
 
-    /// Runs `job` on a disk thread. A queued job counts until it returns, even if the caller is cancelled.
-    pub async fn run<T, F>(&self, threads: &DiskThreads, job: F) -> T
-    where
-        T: Send + 'static,
-        F: FnOnce() -> T + Send + 'static,
-    {
-        let permit = match self.0.get() {
-            Some(permits) => permits.semaphore.clone().acquire_owned().await.ok(),
-            None => None,
-        };
-        threads.run(hold_during(permit, job)).await
-    }
-
-    /// Runs `jobs` in rounds of as many as the limit admits, and returns their results in the same order.
+    /// Runs `jobs` in rounds of as many as the limit admits, and returns their results in the same order. A queued job counts
+    /// until it returns, even if the caller is cancelled.
     pub(crate) async fn run_all<T, F>(&self, threads: &DiskThreads, jobs: Vec<F>) -> Vec<T>
     where
         T: Send + 'static,

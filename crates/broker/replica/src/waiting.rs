@@ -38,6 +38,8 @@ pub enum Event {
     Flush = 32,
     /// A fetch has overwritten the follower position that another fetch session of the same follower had recorded.
     FetchSuperseded = 64,
+    /// Queued writes have finished, successfully or not.
+    QueuedWrites = 128,
 }
 
 /// A set of events.
@@ -136,6 +138,10 @@ impl Events {
     pub(crate) const NONE: Self = Self(0);
     /// The events for a write that waits for the ISR or for the local disk.
     pub const OF_COMMIT: Self = Self::of(&[Event::HighWatermark, Event::Flush, Event::Role]);
+    /// Like [`Self::OF_COMMIT`], for a writer that polls its [`crate::PendingWrite`]s instead of awaiting them.
+    pub const OF_QUEUED_COMMIT: Self = Self(Self::OF_COMMIT.0 | Event::QueuedWrites as u8);
+    /// The events for an acks=1 write, which waits for the followers if its leader may have been replaced.
+    pub const OF_LEADER_WRITE: Self = Self(Self::OF_COMMIT.0 | Event::FollowerStart as u8);
     /// The events for a DeleteRecords request that waits for all replicas.
     pub const OF_DELETION: Self = Self::of(&[Event::FollowerStart, Event::Role]);
     /// The events for a consumer fetch.

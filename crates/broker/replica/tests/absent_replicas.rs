@@ -11,7 +11,9 @@ use klamm_replica::{Isolation, ReadFrom, ReadRequest};
 use klamm_types::Offset;
 
 use crate::cluster::Cluster;
-use crate::fixture::{COORDINATOR_APPEND, NOW, directory, read_request, topic_config_record, transactional_spec};
+use crate::fixture::{
+    COORDINATOR_APPEND, NOW, WriteNow, directory, read_request, topic_config_record, transactional_spec,
+};
 
 const PROPERTIES: &str = "log.cleaner.backoff.ms=100
 log.cleaner.min.cleanable.ratio=0.01
@@ -22,7 +24,7 @@ replica.fetch.max.bytes=300
 ";
 
 fn append(cluster: &Cluster, mut batch: Vec<u8>) {
-    cluster.partition(1).append(&mut batch, COORDINATOR_APPEND).unwrap();
+    cluster.partition(1).write(&mut batch[..], COORDINATOR_APPEND).unwrap();
 }
 
 fn write(cluster: &Cluster, spec: BatchSpec, records: &[(&str, Option<&str>)]) {

@@ -81,7 +81,12 @@ fn a_recreated_topic_does_not_inherit_the_log_start_offset() {
     sim::run(8, |simulation| async move {
         let mut broker = TestBroker::with_topic(&simulation, 1, 1).await;
         append(&broker, 100);
-        broker.partition("orders", 0).delete_records(Some(Offset(80))).unwrap();
+        broker
+            .partition("orders", 0)
+            .delete_records(Some(Offset(80)))
+            .result()
+            .await
+            .unwrap();
         broker.manager.checkpoint_log_starts();
         broker.replay(&[remove_topic_record(topic_id(1))]);
         broker.replay(&topic_records("orders", topic_id(2), 1));
@@ -98,7 +103,12 @@ fn a_topic_deleted_while_it_is_opening_does_not_pass_on_its_log_start_offset() {
     sim::run(8, |simulation| async move {
         let mut broker = TestBroker::with_topic(&simulation, 1, 1).await;
         append(&broker, 100);
-        broker.partition("orders", 0).delete_records(Some(Offset(80))).unwrap();
+        broker
+            .partition("orders", 0)
+            .delete_records(Some(Offset(80)))
+            .result()
+            .await
+            .unwrap();
         broker.manager.checkpoint_log_starts();
         broker
             .kill_and_apply_during_startup(&[remove_topic_record(topic_id(1))])

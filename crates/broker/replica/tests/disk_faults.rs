@@ -1,20 +1,15 @@
-//! Tests appending records when the disk fails, the disk is slow, or the process has no file descriptors left.
+//! Tests appending records when the disk fails or the process has no file descriptors left.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::fixture::{
-    self, NODE, TestBroker, leader_and_isr_record, partition_record, remove_topic_record, topic_config_record,
-    topic_id, topic_records,
+    NODE, TestBroker, leader_and_isr_record, partition_record, remove_topic_record, topic_config_record, topic_id,
+    topic_records,
 };
 use klamm_io::sim::{self, DiskOp, Fault, FaultKind};
-use klamm_io::{Clock, Io, Monotonic, time};
-use klamm_log::AppendOrigin;
-use klamm_metadata::MetadataDelta;
-use klamm_records::BatchSpec;
-use klamm_replica::{Append, Commit, Isolation, PartitionError};
-use klamm_types::{ErrorCode, LeaderEpoch, Offset, PartitionId, Timestamp};
+use klamm_io::time;
+use klamm_replica::{Commit, Isolation, Lease, PartitionError};
+use klamm_types::{ErrorCode, LeaderEpoch, Offset};
 
 use Isolation::ReadUncommitted;
 
@@ -59,84 +54,16 @@ fn consumers_do_not_see_records_whose_write_or_sync_failed() {
             }
             let lost = Commit::Lost(ErrorCode::KAFKA_STORAGE_ERROR);
             assert_eq!(partition.commit_of(Offset(1), LeaderEpoch(0)), lost, "{fault:?}");
-            assert_eq!(partition.flush_of(Offset(1), LeaderEpoch(0)), lost, "{fault:?}");
+            assert_eq!(
+                partition.flush_of(Offset(1), LeaderEpoch(0), Lease::Valid),
+                lost,
+                "{fault:?}"
+            );
             broker.set_leader(0, NODE.0, &[NODE.0]).await;
             let read = broker.try_read("orders", 0, 0, ReadUncommitted);
             assert!(matches!(read, Err(PartitionError::Offline)), "{fault:?}: {read:?}");
         });
     }
-}
-
-/// A clock that makes every measured operation take one second while `is_slow` is set.
-#[derive(Debug)]
-struct SlowClock {
-    inner: Arc<dyn Clock>,
-    is_slow: AtomicBool,
-    ahead: AtomicU64,
-}
-
-impl Clock for SlowClock {
-    fn wall(&self) -> Timestamp {
-        self.inner.wall()
-    }
-
-    fn monotonic(&self) -> Monotonic {
-        let step = if self.is_slow.load(Ordering::Relaxed) {
-            1_000_000_000
-        } else {
-            0
-        };
-        let ahead = self.ahead.fetch_add(step, Ordering::Relaxed) + step;
-        Monotonic(self.inner.monotonic().0 + ahead)
-    }
-}
-
-#[test]
-fn appends_to_a_slow_disk_are_suspended_until_it_recovers() {
-    sim::run(1, |simulation| async move {
-        let host = simulation.host("broker");
-        let clock = Arc::new(SlowClock {
-            inner: host.io().clock,
-            is_slow: AtomicBool::new(false),
-            ahead: AtomicU64::new(0),
-        });
-        let io = Io {
-            clock: clock.clone(),
-            ..host.io()
-        };
-        let (manager, config) = fixture::create_manager_with_io(io, fixture::NODE, &[0], None, "");
-        manager.start_housekeeping(&host.io().tasks, &config);
-        let mut image = MetadataDelta::new(fixture::initial_image());
-        let records = fixture::topic_records("orders", topic_id(1), 1);
-        records.iter().for_each(|record| image.replay(record).unwrap());
-        manager.apply_metadata(&image, &image.image().clone());
-        manager.wait_for_disk_work().await;
-        let partition = manager.partition_by_name("orders", PartitionId(0)).unwrap();
-        let append = || {
-            let options = Append {
-                needs_in_sync_min: false,
-                origin: AppendOrigin::Client,
-                transaction_version: 0,
-            };
-            partition.append(&mut fixture::build_batch(BatchSpec::default(), &["a"]), options)
-        };
-
-        clock.is_slow.store(true, Ordering::Relaxed);
-        assert_eq!(
-            append().unwrap().info.first_offset,
-            Offset(0),
-            "the slow append succeeds"
-        );
-        assert!(matches!(append(), Err(PartitionError::Stalled)));
-        time::sleep(Duration::from_secs(5)).await;
-        assert!(
-            matches!(append(), Err(PartitionError::Stalled)),
-            "the disk is still slow"
-        );
-        clock.is_slow.store(false, Ordering::Relaxed);
-        time::sleep(Duration::from_secs(1)).await;
-        assert_eq!(append().unwrap().info.first_offset, Offset(1));
-    });
 }
 
 #[test]

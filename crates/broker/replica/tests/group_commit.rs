@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use crate::cluster::Cluster;
 use crate::fixture::{
-    CLIENT_APPEND, TestBroker, build_batch, partition_record, topic_config_record, topic_id, topic_records,
+    CLIENT_APPEND, TestBroker, WriteNow, build_batch, partition_record, topic_config_record, topic_id, topic_records,
 };
 use klamm_io::sim::{self, DiskOp, Fault, FaultKind, SimHost, Simulation};
 use klamm_io::time;
 use klamm_records::BatchSpec;
-use klamm_replica::Commit;
+use klamm_replica::{Commit, Lease};
 use klamm_types::{LeaderEpoch, Offset, PartitionId};
 
 #[test]
@@ -84,9 +84,15 @@ fn appends_share_a_sync_and_do_not_block() {
             assert!(!appended.is_flushed && !appended.is_committed);
         }
         let partition = broker.partition("orders", 0);
-        assert_eq!(partition.flush_of(Offset(50), LeaderEpoch(0)), Commit::Waiting);
+        assert_eq!(
+            partition.flush_of(Offset(50), LeaderEpoch(0), Lease::Valid),
+            Commit::Waiting
+        );
         time::sleep(Duration::from_millis(100)).await;
-        assert_eq!(partition.flush_of(Offset(50), LeaderEpoch(0)), Commit::Done);
+        assert_eq!(
+            partition.flush_of(Offset(50), LeaderEpoch(0), Lease::Valid),
+            Commit::Done
+        );
         assert_eq!(partition.commit_of(Offset(50), LeaderEpoch(0)), Commit::Done);
         // Expect one write per append and one sync that all appends share.
         let changes = broker.disk().changes() - before;
@@ -125,7 +131,7 @@ fn a_log_that_cannot_be_synced_does_not_block_other_partitions() {
                 .unwrap()
         };
         other(1)
-            .append(&mut build_batch(BatchSpec::default(), &["c"]), CLIENT_APPEND)
+            .write(&mut build_batch(BatchSpec::default(), &["c"])[..], CLIENT_APPEND)
             .unwrap();
         time::sleep(Duration::from_secs(1)).await;
         assert_eq!(other(2).log_end_offset(), Some(Offset(1)));

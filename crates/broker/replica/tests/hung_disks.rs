@@ -18,31 +18,31 @@ use klamm_protocol::messages::partition_change_record::PartitionChangeRecord;
 use klamm_protocol::messages::register_broker_record::RegisterBrokerRecord;
 use klamm_records::BatchSpec;
 use klamm_replica::{
-    Commit, DirectoryAssignment, Isolation, MultiRead, OffsetQuery, Partition, PartitionError, ReadLimits, ReadRequest,
-    ReplicaManager,
+    AppendResults, Commit, DirectoryAssignment, Isolation, Lease, MultiRead, OffsetQuery, Partition, PartitionError,
+    PendingWrite, ReadLimits, ReadRequest, ReplicaManager,
 };
 use klamm_types::{LeaderEpoch, Offset, PartitionId, Uuid};
 use parking_lot::{Condvar, Mutex};
 
-use crate::fixture::{self, NODE, directory, directory_id, topic_config_record, topic_id};
+use crate::fixture::{self, NODE, WriteNow, directory, directory_id, topic_config_record, topic_id};
 
 /// A simulated disk that can block `open` or `sync_dir`.
 #[derive(Debug)]
 struct HangingDisk {
     inner: SimDisk,
-    /// The operation that blocks, and the path under which it blocks.
-    hung: Mutex<Option<(DiskOp, PathBuf)>>,
+    /// The operations that block, each with the path under which it blocks.
+    hung: Mutex<Vec<(DiskOp, PathBuf)>>,
     released: Condvar,
     blocked_calls: AtomicUsize,
 }
 
 impl HangingDisk {
     fn hang(&self, op: DiskOp, path: PathBuf) {
-        *self.hung.lock() = Some((op, path));
+        self.hung.lock().push((op, path));
     }
 
     fn release(&self) {
-        *self.hung.lock() = None;
+        self.hung.lock().clear();
         self.released.notify_all();
     }
 
@@ -53,8 +53,8 @@ impl HangingDisk {
     fn block_if_hung(&self, op: DiskOp, path: &Path) {
         let mut hung = self.hung.lock();
         if hung
-            .as_ref()
-            .is_some_and(|(hung_op, prefix)| *hung_op == op && path.starts_with(prefix))
+            .iter()
+            .any(|(hung_op, prefix)| *hung_op == op && path.starts_with(prefix))
         {
             self.blocked_calls.fetch_add(1, Ordering::SeqCst);
             let result = self.released.wait_for(&mut hung, 2 * TIMEOUT);
@@ -199,13 +199,16 @@ impl ThreadedBroker {
         delta
     }
 
-    /// Starts an append to the first partition of the second directory, and waits until it hangs with the partition lock.
+    /// Starts an append to the first partition of the second directory, and waits until its disk counts as hung.
     async fn start_hung_append(&self) -> JoinHandle<()> {
         let partition = self.partitions_in(1).remove(0);
         let dir = directory(1).join(partition.name().to_string());
         self.disk.hang(DiskOp::Open, dir.join("00000000000000000000.log"));
         let appending = thread::spawn(move || assert_eq!(append(&partition).unwrap(), Offset::ZERO));
         wait_until(|| self.disk.has_blocked()).await;
+        // An append that creates a segment may sync, so only the probe reveals the hang quickly.
+        self.disk.hang(DiskOp::Open, directory(1).join(".klamm_reserve"));
+        wait_until(|| self.manager.directories()[1].is_hung()).await;
         appending
     }
 
@@ -219,8 +222,17 @@ impl ThreadedBroker {
 
 fn append(partition: &Partition) -> Result<Offset, PartitionError> {
     let options = crate::fixture::CLIENT_APPEND;
-    let appended = partition.append(&mut fixture::build_batch(BatchSpec::default(), &["a"]), options)?;
+    let appended = partition.write(&mut fixture::build_batch(BatchSpec::default(), &["a"])[..], options)?;
     Ok(appended.info.last_offset)
+}
+
+fn submit(partition: &Arc<Partition>) -> PendingWrite<AppendResults> {
+    let mut batch = fixture::build_batch(BatchSpec::default(), &["a"]);
+    partition.append(&mut [batch.as_mut_slice().into()], fixture::CLIENT_APPEND)
+}
+
+async fn offset_of(write: PendingWrite<AppendResults>) -> Offset {
+    write.result().await.unwrap()[0].as_ref().unwrap().info.last_offset
 }
 
 fn fetch_bytes(partition: &Arc<Partition>) -> Result<usize, PartitionError> {
@@ -292,70 +304,74 @@ fn metrics_are_collected_while_an_append_hangs() {
 }
 
 #[test]
-fn a_write_that_does_not_return_suspends_appends_to_its_disk() {
+fn writes_wait_in_order_for_a_hung_disk_while_another_disk_works() {
     let test = async {
         let broker = ThreadedBroker::start().await;
-        let healthy = broker.partitions_in(0);
-        let hung = broker.partitions_in(1);
+        let healthy = broker.partitions_in(0).remove(0);
+        let hung = broker.partitions_in(1).remove(0);
         let appending = broker.start_hung_append().await;
-        wait_until(|| matches!(append(&hung[1]), Err(PartitionError::Stalled))).await;
-        wait_until(|| append(&healthy[0]).is_ok()).await;
-        assert!(!appending.is_finished());
+        let mut first = submit(&hung);
+        let abandoned = submit(&hung);
+        let mut second = submit(&hung);
+        drop(abandoned);
+        assert_eq!(offset_of(submit(&healthy)).await, Offset::ZERO);
+        assert!(first.try_result().is_none() && second.try_result().is_none());
         broker.disk.release();
         appending.join().unwrap();
-        wait_until(|| append(&hung[1]).is_ok()).await;
+        assert_eq!(
+            [offset_of(first).await, offset_of(second).await],
+            [Offset(1), Offset(2)]
+        );
     };
     klamm_io::block_on(test).unwrap();
 }
 
 #[test]
-fn a_hung_partition_does_not_keep_the_others_from_resigning() {
+fn a_leader_change_fails_the_waiting_writes_without_waiting_for_the_disk() {
     let test = async {
         let broker = ThreadedBroker::start().await;
-        let healthy = broker.partitions_in(0);
-        let hung = broker.partitions_in(1);
+        let hung = broker.partitions_in(1).remove(0);
         let appending = broker.start_hung_append().await;
-        wait_until(|| !broker.manager.longest_disk_hang().is_zero()).await;
-        let manager = broker.manager.clone();
-        let resigning = thread::spawn(move || manager.resign_leaderships());
-        wait_until(|| !healthy.iter().any(|partition| partition.is_leader())).await;
-        assert!(!resigning.is_finished());
+        let waiting = submit(&hung);
+        broker.manager.resign_leaderships();
+        assert!(
+            !broker
+                .manager
+                .partitions()
+                .iter()
+                .any(|partition| partition.is_leader())
+        );
+        assert!(matches!(waiting.result().await, Err(PartitionError::NotLeader)));
         broker.disk.release();
         appending.join().unwrap();
-        resigning.join().unwrap();
-        assert!(!hung.iter().any(|partition| partition.is_leader()));
-        wait_until(|| broker.manager.longest_disk_hang().is_zero()).await;
+        hung.wait_for_writes().result().await.unwrap();
+        assert_eq!(hung.log_end_offset(), Some(Offset(1)));
         assert!(broker.manager.directories()[1].is_online());
     };
     klamm_io::block_on(test).unwrap();
 }
 
 #[test]
-fn requests_do_not_wait_for_the_lock_of_a_hung_partition() {
+fn readers_get_the_last_completed_state_of_a_hung_partition() {
     let test = async {
         let broker = ThreadedBroker::start().await;
-        let healthy = broker.partitions_in(0).remove(0);
         let hung = broker.partitions_in(1).remove(0);
         let appending = broker.start_hung_append().await;
-        let partition = hung.clone();
-        let retrying = thread::spawn(move || append(&partition));
-        wait_until(|| retrying.is_finished()).await;
-        assert!(matches!(retrying.join().unwrap(), Err(PartitionError::Stalled)));
-        assert!(hung.is_disk_hung() && !hung.is_cold(Offset::ZERO, Isolation::Replica) && hung.batch_check().is_err());
-        assert!(matches!(hung.commit_of(Offset::ZERO, LeaderEpoch(0)), Commit::Lost(_)));
-        assert_eq!(hung.directory_id(), directory_id(1));
-        assert!(matches!(hung.wait_for_size_and_lag(), Err(PartitionError::Stalled)));
+        assert_eq!(hung.commit_of(Offset::ZERO, LeaderEpoch(0)), Commit::Waiting);
+        assert_eq!(
+            hung.flush_of(Offset::ZERO, LeaderEpoch(0), Lease::Valid),
+            Commit::Waiting
+        );
+        assert_eq!(hung.size_and_lag(), Some((0, 0)));
         let listed = hung.list_offset(OffsetQuery::Latest, Isolation::ReadUncommitted, LeaderEpoch::NONE);
-        assert!(matches!(listed, Err(PartitionError::Stalled)));
-        assert!(hung.end_offset_for_epoch(LeaderEpoch(0), LeaderEpoch::NONE).is_err());
-        assert!(hung.active_producers().is_err() && hung.delete_records(None).is_err());
-        assert!(hung.try_status().is_none());
-        assert_eq!(hung.visible_bytes(Offset::ZERO, 1000, Isolation::ReadUncommitted), 0);
-        assert!(matches!(fetch_bytes(&hung), Err(PartitionError::Stalled)));
-        wait_until(|| append(&healthy).is_ok()).await;
-        wait_until(|| matches!(fetch_bytes(&healthy), Ok(1..))).await;
+        assert_eq!(listed.unwrap().unwrap().offset, Offset::ZERO);
+        assert!(hung.end_offset_for_epoch(LeaderEpoch(0), LeaderEpoch::NONE).is_ok());
+        assert_eq!(fetch_bytes(&hung).unwrap(), 0);
+        let mut producers = hung.active_producers();
+        assert!(producers.try_result().is_none());
         broker.disk.release();
         appending.join().unwrap();
+        assert_eq!(producers.result().await.unwrap(), []);
         wait_until(|| matches!(fetch_bytes(&hung), Ok(1..))).await;
     };
     klamm_io::block_on(test).unwrap();
@@ -383,26 +399,27 @@ fn concurrent_checkpoints_skip_only_the_hung_disk() {
 }
 
 #[test]
-fn metadata_changes_reach_a_hung_disk_when_it_returns() {
+fn metadata_changes_do_not_wait_for_a_hung_disk() {
     let test = async {
         let broker = ThreadedBroker::start().await;
-        let healthy = broker.partitions_in(0);
         let hung = broker.partitions_in(1);
         let appending = broker.start_hung_append().await;
-        wait_until(|| hung[0].is_disk_hung()).await;
         let no_leader = PartitionChangeRecord {
             leader: -1,
             ..Default::default()
         };
         let delta = broker.change(&broker.manager.partitions(), &no_leader);
         broker.manager.apply_metadata(&delta, delta.image());
-        wait_until(|| !healthy.iter().any(|partition| partition.is_leader())).await;
-        assert!(hung.iter().all(|partition| partition.is_outdated()));
+        assert!(
+            !broker
+                .manager
+                .partitions()
+                .iter()
+                .any(|partition| partition.is_leader())
+        );
         broker.disk.release();
         appending.join().unwrap();
-        assert!(append(&hung[0]).is_err());
-        wait_until(|| !hung.iter().any(|partition| partition.is_outdated())).await;
-        assert!(!hung.iter().any(|partition| partition.is_leader()));
+        assert!(matches!(append(&hung[0]), Err(PartitionError::NotLeader)));
     };
     klamm_io::block_on(test).unwrap();
 }
@@ -492,33 +509,6 @@ fn the_hang_of_an_idle_disk_is_detected() {
         let result = time::timeout(Duration::from_secs(10), detection).await;
         broker.disk.release();
         assert!(result.is_ok());
-    };
-    klamm_io::block_on(test).unwrap();
-}
-
-#[test]
-fn the_syncs_of_a_slow_disk_share_one_limit_and_leave_threads_for_another_disk() {
-    let test = async {
-        let broker = ThreadedBroker::start().await;
-        let healthy = broker.partitions_in(0);
-        let slow = broker.partitions_in(1);
-        // Only the jobs below block, so the group commit of `slow[0]` waits for the limit alone.
-        let blocked = directory(1).join("blocked");
-        broker.disk.hang(DiskOp::SyncDir, blocked.clone());
-        for partition in &slow {
-            let disk = broker.disk.clone();
-            let path = blocked.clone();
-            let limit = partition.sync_limit();
-            let sync = limit.run(&broker.io.disk_threads, move || disk.sync_dir(&path));
-            assert!(time::timeout(Duration::from_millis(10), sync).await.is_err());
-        }
-        for partition in [&slow[0], &healthy[0]] {
-            wait_until(|| append(partition).is_ok()).await;
-        }
-        wait_until(|| is_committed(&healthy[0], Offset::ZERO)).await;
-        assert!(!is_committed(&slow[0], Offset::ZERO));
-        broker.disk.release();
-        wait_until(|| is_committed(&slow[0], Offset::ZERO)).await;
     };
     klamm_io::block_on(test).unwrap();
 }

@@ -12,6 +12,7 @@ mod group_commit;
 mod hung_disks;
 mod idle_partitions;
 mod initial_delay;
+mod leases;
 mod mirrors;
 mod moves;
 mod partitions;

@@ -10,19 +10,22 @@ use klamm_records::BatchSpec;
 use klamm_replica::{Append, Isolation, MirrorLeader, PartitionError};
 use klamm_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 
-use crate::fixture::{TestBroker, build_batch, transactional_spec};
+use crate::fixture::{TestBroker, WriteNow, build_batch, transactional_spec};
 
 #[test]
 fn only_the_copier_writes_until_the_cutover() {
     sim::run(1, |simulation| async move {
         let mut broker = TestBroker::with_topic(&simulation, 1, 1).await;
         let leader = set_state(&mut broker, TopicState::Mirroring).await;
-        leader.append(Offset(0), &copied_batch(FIRST)).unwrap();
+        leader.append(Offset(0), &copied_batch(FIRST)).result().await.unwrap();
         assert_eq!(broker.read("orders", 0, FIRST.0, Isolation::ReadUncommitted), ["a"]);
         let next = copied_batch(FIRST + 1);
-        assert!(matches!(leader.append(FIRST, &next), Err(PartitionError::MirrorFenced)));
         assert!(matches!(
-            leader.partition.delete_records(None),
+            leader.append(FIRST, &next).result().await,
+            Err(PartitionError::MirrorFenced)
+        ));
+        assert!(matches!(
+            leader.partition.delete_records(None).result().await,
             Err(PartitionError::ReadOnlyMirror)
         ));
 
@@ -31,18 +34,18 @@ fn only_the_copier_writes_until_the_cutover() {
             origin: AppendOrigin::Coordinator,
             transaction_version: 0,
         };
-        let mirrored = leader.partition.append(&mut marker(7), append);
+        let mirrored = leader.partition.write(&mut marker(7)[..], append);
         assert!(matches!(mirrored, Err(PartitionError::ReadOnlyMirror)));
-        assert!(leader.partition.append(&mut marker(8), append).unwrap().is_committed);
+        assert!(leader.partition.write(&mut marker(8)[..], append).unwrap().is_committed);
         assert_eq!(leader.log().unwrap().end, FIRST + 1);
 
         let stopping = set_state(&mut broker, TopicState::Stopping(Cutover::Failover)).await;
         assert!(matches!(
-            leader.append(FIRST + 1, &next),
+            leader.append(FIRST + 1, &next).result().await,
             Err(PartitionError::MirrorFenced)
         ));
         assert_eq!(stopping.open_transactions().unwrap().len(), 1);
-        stopping.append(FIRST + 1, &marker(7)).unwrap();
+        stopping.append(FIRST + 1, &marker(7)).result().await.unwrap();
         assert_eq!(stopping.open_transactions().unwrap(), []);
         broker.restart().await;
         assert!(matches!(
@@ -61,8 +64,8 @@ fn a_copy_needs_the_minimum_isr_and_is_readable_before_it_is_committed() {
         let mut broker = TestBroker::with_two_replicas(&simulation, 1).await;
         broker.set_config("min.insync.replicas", "2").await;
         let leader = set_state(&mut broker, TopicState::Mirroring).await;
-        leader.append(Offset(0), &copied_batch(FIRST)).unwrap();
-        leader.advance_log_start(FIRST).unwrap();
+        leader.append(Offset(0), &copied_batch(FIRST)).result().await.unwrap();
+        leader.advance_log_start(FIRST).result().await.unwrap();
         assert_eq!(leader.log().unwrap().start, Offset(0));
         for offset in [Offset(0), FIRST] {
             assert_eq!(leader.read_batch(offset).unwrap(), copied_batch(FIRST));

@@ -130,7 +130,12 @@ fn a_move_resumes_after_a_kill_at_any_moment() {
         resumed += sim::run(micros + 1, |simulation| async move {
             let mut broker = start_broker(&simulation).await;
             append(&broker, 0..400);
-            broker.partition("orders", 0).delete_records(Some(Offset(123))).unwrap();
+            broker
+                .partition("orders", 0)
+                .delete_records(Some(Offset(123)))
+                .result()
+                .await
+                .unwrap();
             broker.manager.checkpoint_log_starts();
             start_move(&broker, 1).unwrap();
             let crash_time = time::sleep(Duration::from_micros(micros));
@@ -221,7 +226,12 @@ fn a_move_resumes_after_all_records_are_deleted() {
         append(&broker, 0..50);
         start_move(&broker, 1).unwrap();
         assert_eq!(broker.manager.new_partitions().await.misplaced.len(), 1);
-        broker.partition("orders", 0).delete_records(None).unwrap();
+        broker
+            .partition("orders", 0)
+            .delete_records(None)
+            .result()
+            .await
+            .unwrap();
         broker.manager.checkpoint_log_starts();
         broker.kill_and_restart().await;
         wait_for_move(&mut broker, 1).await;
@@ -257,7 +267,12 @@ fn a_future_log_is_recreated_if_a_kill_lowers_the_log_start_offset() {
     sim::run(1, |simulation| async move {
         let mut broker = start_broker(&simulation).await;
         append(&broker, 0..30);
-        broker.partition("orders", 0).delete_records(Some(Offset(20))).unwrap();
+        broker
+            .partition("orders", 0)
+            .delete_records(Some(Offset(20)))
+            .result()
+            .await
+            .unwrap();
         start_move(&broker, 1).unwrap();
         time::sleep(Duration::from_secs(1)).await;
         // Simulate a crash before the checkpoint was written.

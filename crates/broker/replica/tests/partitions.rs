@@ -301,22 +301,25 @@ fn records_are_deleted_up_to_the_high_watermark() {
         broker.append("orders", 0, &["b"]).unwrap();
         let partition = broker.partition("orders", 0);
         for beyond in [-1, 3] {
-            let rejected = partition.delete_records(Some(Offset(beyond)));
+            let rejected = partition.delete_records(Some(Offset(beyond))).result().await;
             assert!(
                 matches!(rejected, Err(PartitionError::OffsetOutOfRange { .. })),
                 "{beyond}"
             );
         }
-        assert_eq!(partition.delete_records(Some(Offset(1))).unwrap(), Offset(1));
+        assert_eq!(
+            partition.delete_records(Some(Offset(1))).result().await.unwrap(),
+            Offset(1)
+        );
         assert_eq!(broker.read("orders", 0, 1, ReadUncommitted), ["b"]);
         assert!(broker.try_read("orders", 0, 0, ReadUncommitted).is_err());
-        assert_eq!(partition.delete_records(None).unwrap(), Offset(2));
+        assert_eq!(partition.delete_records(None).result().await.unwrap(), Offset(2));
         broker.restart().await;
         let earliest = list_offset(&broker, OffsetQuery::Earliest, ReadUncommitted);
         assert_eq!(earliest, Some(Offset(2)));
 
         broker.set_config("cleanup.policy", "compact").await;
-        let rejected = broker.partition("orders", 0).delete_records(None);
+        let rejected = broker.partition("orders", 0).delete_records(None).result().await;
         assert!(matches!(rejected, Err(PartitionError::DeletionNotAllowed)));
     });
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use crate::cluster::Cluster;
 use crate::fixture::{
-    CLIENT_APPEND, NODE, OTHER_NODE, TestBroker, build_batch, create_manager, directory, leader_and_isr_record,
-    partition_record, read_request, topic_id, topic_records, transactional_spec,
+    CLIENT_APPEND, NODE, OTHER_NODE, TestBroker, WriteNow, build_batch, create_manager, directory,
+    leader_and_isr_record, partition_record, read_request, topic_id, topic_records, transactional_spec,
 };
 use klamm_client::ClientSecurity;
 use klamm_io::metrics::Reading;
@@ -164,7 +164,7 @@ fn a_follower_starts_to_fetch_each_of_a_series_of_new_partitions_promptly() {
                     .unwrap()
             };
             replica(1)
-                .append(&mut build_batch(Default::default(), &["b"]), CLIENT_APPEND)
+                .write(&mut build_batch(Default::default(), &["b"])[..], CLIENT_APPEND)
                 .unwrap();
             time::sleep(Duration::from_millis(20)).await;
             assert_eq!(replica(2).log_end_offset(), Some(Offset(1)), "partition {number}");
@@ -251,7 +251,12 @@ fn a_replica_whose_records_the_leader_has_deleted_starts_over() {
         let host = cluster.kill(2);
         cluster.elect(1, &[1]).await;
         cluster.append_and_commit(1, &["c", "d"]).await;
-        cluster.partition(1).delete_records(Some(Offset(4))).unwrap();
+        cluster
+            .partition(1)
+            .delete_records(Some(Offset(4)))
+            .result()
+            .await
+            .unwrap();
         cluster.append_and_commit(1, &["e"]).await;
         cluster.restart(2, host).await;
         cluster.wait_for_log_end(2, 5).await;
@@ -267,7 +272,12 @@ fn a_replica_starts_over_within_a_batch() {
         let host = cluster.kill(2);
         cluster.elect(1, &[1]).await;
         cluster.append_and_commit(1, &["b", "c", "d"]).await;
-        cluster.partition(1).delete_records(Some(Offset(3))).unwrap();
+        cluster
+            .partition(1)
+            .delete_records(Some(Offset(3)))
+            .result()
+            .await
+            .unwrap();
         cluster.restart(2, host).await;
         cluster.wait_for_log_end(2, 4).await;
         assert_eq!(cluster.partition(2).log_start_offset(), Some(Offset(3)));
@@ -292,7 +302,7 @@ fn a_former_leader_follows_one_that_has_deleted_half_a_batch() {
             cluster.elect(2, &[2]).await;
             cluster.append_and_commit(2, &["b", "c", "d"]).await;
             let start = Offset(before + 2);
-            cluster.partition(2).delete_records(Some(start)).unwrap();
+            cluster.partition(2).delete_records(Some(start)).result().await.unwrap();
             simulation.net.heal();
             let joined = time::timeout(Duration::from_secs(60), cluster.commit_isr_change(2)).await;
             assert_eq!(joined.unwrap(), [2, 1]);
@@ -310,7 +320,12 @@ fn a_former_leader_learns_the_log_start_offset_without_new_writes() {
         simulation.net.partition(&[former], &[leader]);
         cluster.append(1, &["lost"]).unwrap();
         cluster.elect(2, &[2]).await;
-        cluster.partition(2).delete_records(Some(Offset(2))).unwrap();
+        cluster
+            .partition(2)
+            .delete_records(Some(Offset(2)))
+            .result()
+            .await
+            .unwrap();
         simulation.net.heal();
         cluster.wait_for_log_end(1, 2).await;
         time::sleep(Duration::from_secs(5)).await;
@@ -363,7 +378,12 @@ fn a_truncation_lowers_the_checkpointed_log_start_offset() {
         simulation.net.partition(&[former], &[leader]);
         cluster.elect(1, &[1]).await;
         cluster.append_and_commit(1, &["lost", "lost", "lost"]).await;
-        cluster.partition(1).delete_records(Some(Offset(3))).unwrap();
+        cluster
+            .partition(1)
+            .delete_records(Some(Offset(3)))
+            .result()
+            .await
+            .unwrap();
         let checkpointed_start = |cluster: &Cluster| {
             let disk = &cluster.brokers[&1].host.disk;
             let all = OffsetCheckpoint::LogStartOffset.read(disk, &directory(0)).unwrap();
@@ -387,7 +407,12 @@ fn a_follower_reports_a_log_start_offset_within_a_batch() {
         let host = cluster.kill(2);
         cluster.elect(1, &[1]).await;
         cluster.append_and_commit(1, &["a", "b", "c"]).await;
-        cluster.partition(1).delete_records(Some(Offset(2))).unwrap();
+        cluster
+            .partition(1)
+            .delete_records(Some(Offset(2)))
+            .result()
+            .await
+            .unwrap();
         cluster.restart(2, host).await;
         cluster.wait_for_log_end(2, 3).await;
         let leader = &cluster.brokers[&1].manager;
@@ -408,7 +433,7 @@ fn the_low_watermark_advances_when_all_live_replicas_have_deleted_the_records() 
         cluster.append_and_commit(1, &["a", "b", "c"]).await;
         let leader = &cluster.brokers[&1].manager;
         let partition = cluster.partition(1);
-        partition.delete_records(Some(Offset(2))).unwrap();
+        partition.delete_records(Some(Offset(2))).result().await.unwrap();
         assert_eq!(leader.isr().low_watermark(&partition).unwrap(), Offset(0));
         while leader.isr().low_watermark(&partition).unwrap() != Offset(2) {
             time::sleep(Duration::from_millis(10)).await;
@@ -428,7 +453,7 @@ fn a_transaction_verification_does_not_survive_a_leader_change() {
             broker.apply(&records).await;
             let partition = broker.partition("orders", 0);
             let producer = (ProducerId(7), ProducerEpoch(0), Sequence(0));
-            let verification = partition.start_verification(producer, false).unwrap();
+            let verification = partition.start_verification(producer, false).result().await.unwrap();
             assert!(verification.is_some());
             // Another broker becomes the leader temporarily, and may end the transaction during that time.
             let elections =
@@ -444,7 +469,7 @@ fn a_transaction_verification_does_not_survive_a_leader_change() {
                 verification,
                 ..Submission::from(late.as_mut_slice())
             };
-            let rejected = partition.append_one(late, CLIENT_APPEND);
+            let rejected = partition.write(late, CLIENT_APPEND);
             let is_rejected = matches!(rejected, Err(PartitionError::Log(LogError::InvalidTxnState(_))));
             assert!(is_rejected, "{rejected:?}");
         });

@@ -302,7 +302,12 @@ fn deleted_records_stay_deleted_when_another_topic_is_deleted_on_a_full_disk() {
         for topic in ["orders", "payments"] {
             broker.append(topic, 0, &["a"]).unwrap();
             broker.append(topic, 0, &["b"]).unwrap();
-            broker.partition(topic, 0).delete_records(Some(Offset(1))).unwrap();
+            broker
+                .partition(topic, 0)
+                .delete_records(Some(Offset(1)))
+                .result()
+                .await
+                .unwrap();
         }
         assert!(broker.manager.checkpoint_log_starts().is_empty());
         let disk = broker.disk();

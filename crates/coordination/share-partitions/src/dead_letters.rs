@@ -302,7 +302,7 @@ fn build_batch(
 /// beyond the first batch.
 fn read_originals(log: &Partition, from: Offset, last: Offset) -> (BTreeMap<Offset, OriginalRecord>, Offset) {
     let mut found = BTreeMap::new();
-    let read = log.read(ReadRequest::new(
+    let read = log.read_blocking(ReadRequest::new(
         from,
         ORIGINALS_BYTES_MAX as u32,
         Isolation::ReadUncommitted,

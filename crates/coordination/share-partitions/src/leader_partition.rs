@@ -23,7 +23,7 @@ use klamm_types::Offset;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
-use crate::loading::{load, replica_status};
+use crate::loading::load;
 use crate::log_read::{BatchesRead, ReadLimits};
 use crate::manager::Shared;
 use crate::metrics::GroupMetrics;
@@ -420,11 +420,11 @@ impl LeaderPartition {
         let metrics = &shared.metrics;
         let wake = Wake::new();
         let _parked = self.log.park(&wake, Events::of(&[Event::Role, Event::Start]));
-        let mut epoch = replica_status(&self.log).await.leader_epoch;
+        let mut epoch = self.log.status().leader_epoch;
         let mut writing: Option<InFlightWrite<'_>> = None;
         loop {
             // If the leader epoch has advanced by more than one, another broker may have led the partition in the meantime.
-            let status = replica_status(&self.log).await;
+            let status = self.log.status();
             if !status.is_leader || status.leader_epoch.0 - epoch.0 > 1 {
                 return Err(SharePartitionError::Log(Arc::new(PartitionError::NotLeader)));
             }
@@ -472,7 +472,7 @@ impl LeaderPartition {
     /// Expires acquisition locks and collects the pending work. Returns `None` if all changes are written and no member
     /// reads the partition.
     fn collect_work(&self, clock: &dyn Clock, is_writing: bool) -> Option<PendingWork> {
-        if let Some(start) = self.log.try_status().and_then(|status| status.start) {
+        if let Some(start) = self.log.log_start_offset() {
             self.move_start(start);
         }
         let mut stage = self.stage.lock();

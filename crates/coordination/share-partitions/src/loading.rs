@@ -4,11 +4,10 @@
 //! different adjustment from its own, later log, and would skip records that no member has acknowledged.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use klamm_coordinator_runtime::ShareStateError;
 use klamm_io::Io;
-use klamm_replica::{Isolation, OffsetQuery, Partition, PartitionError, ReplicaStatus, TieredReplica};
+use klamm_replica::{Isolation, OffsetQuery, Partition, PartitionError, TieredReplica};
 use klamm_share::{ShareCall, SharePartition, SharePartitionKey, ShareResponse, ShareStateUpdate, StateBatch};
 use klamm_types::{ErrorCode, LeaderEpoch, Offset};
 
@@ -22,7 +21,7 @@ pub(crate) async fn load(
     key: &SharePartitionKey,
     log: &Arc<Partition>,
 ) -> Result<(SharePartition, ShareSettings, StateCheck), SharePartitionError> {
-    let leader_epoch = replica_status(log).await.leader_epoch;
+    let leader_epoch = log.status().leader_epoch;
     // The replica has no leader epoch if it was stopped after the fetch looked it up. Fail now, because a share coordinator
     // would reject the negative epoch as invalid.
     if leader_epoch == LeaderEpoch::NONE {
@@ -43,8 +42,8 @@ pub(crate) async fn load(
         // Clamp the start offset, because an administrator can set it to a negative value.
         start => start.max(Offset::ZERO),
     };
-    let end = replica_status(log)
-        .await
+    let end = log
+        .status()
         .end
         .ok_or_else(|| partition_error(PartitionError::Offline))?;
     // If the share state refers to offsets past the log end, the log was truncated, and those offsets will be reused for
@@ -58,7 +57,7 @@ pub(crate) async fn load(
     if is_truncated {
         // Check that this broker is still the leader. A follower's log may also be shorter than the state, and the
         // Initialize call below is not fenced by a leader epoch.
-        let status = replica_status(log).await;
+        let status = log.status();
         if !status.is_leader || status.leader_epoch != leader_epoch {
             return Err(partition_error(PartitionError::NotLeader));
         }
@@ -88,17 +87,6 @@ pub(crate) async fn load(
         check.record_write(written_start, complete_count, true);
     }
     Ok((partition, settings, check))
-}
-
-/// Returns the replica's status. While its disk hangs, only the calling task waits, and not the whole network thread.
-pub(crate) async fn replica_status(log: &Partition) -> ReplicaStatus {
-    const BACKOFF: Duration = Duration::from_millis(500);
-    loop {
-        if let Some(status) = log.try_status() {
-            return status;
-        }
-        klamm_io::time::sleep(BACKOFF).await;
-    }
 }
 
 /// Returns the start offset for a group that has not read the partition before.

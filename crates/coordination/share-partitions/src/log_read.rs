@@ -38,7 +38,7 @@ pub(crate) struct BatchesRead {
 impl BatchesRead {
     /// Locates the batches starting at `from`. Returns `None` if no batch is visible to members yet.
     pub(crate) fn find(log: &Partition, from: Offset, limits: ReadLimits) -> Result<Option<Self>, PartitionError> {
-        let read = log.read_unless_hung(ReadRequest {
+        let read = log.read(ReadRequest {
             min_one_message: limits.min_one_message,
             ..ReadRequest::new(from, limits.bytes, limits.isolation)
         })?;

@@ -199,7 +199,7 @@ impl SharePartitions {
             loaded.log.wait_queue().subscribe(ready, slot, Interest::OF_CONSUMER),
             loaded.idle_sessions.subscribe(ready, slot, Interest::OF_CONSUMER),
         ];
-        (loaded.log.try_status()?.is_leader && !loaded.has_available()).then_some(IdleSubscription { _guards: guards })
+        (loaded.log.is_leader() && !loaded.has_available()).then_some(IdleSubscription { _guards: guards })
     }
 
     /// Applies a member's acknowledgements for one partition.
@@ -251,9 +251,7 @@ impl SharePartitions {
     }
 
     fn open(&self, request: &ShareFetch, log: &Arc<Partition>) -> OpenResult {
-        let Some(status) = log.try_status() else {
-            return Err(SharePartitionError::Log(Arc::new(PartitionError::Stalled)));
-        };
+        let status = log.status();
         if !status.is_leader {
             return Err(SharePartitionError::Log(Arc::new(PartitionError::NotLeader)));
         }

@@ -83,7 +83,7 @@ pub(crate) fn map_partition_error(error: &PartitionError) -> Failure {
         PartitionError::UnknownLeaderEpoch { .. } => ErrorCode::UNKNOWN_LEADER_EPOCH.into(),
         PartitionError::Offline => ErrorCode::KAFKA_STORAGE_ERROR.into(),
         // Use an error code that clients retry.
-        PartitionError::DiskFull | PartitionError::Stalled => {
+        PartitionError::DiskFull | PartitionError::SlowDisk | PartitionError::UnexpectedLogEnd(_) => {
             Failure::new(ErrorCode::KAFKA_STORAGE_ERROR, error.to_string())
         }
         PartitionError::NotEnoughReplicas { .. } => ErrorCode::NOT_ENOUGH_REPLICAS.into(),

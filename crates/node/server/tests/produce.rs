@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use klamm_builders::{batches, requests};
+use klamm_io::sim::{Fault, FaultKind};
 use klamm_io::{Part, Stream, time};
 use klamm_metadata::{MetadataDelta, MetadataImage};
 use klamm_protocol::header::decode_response_header;
@@ -57,6 +58,27 @@ pub(crate) fn parse_response(reply: &[u8]) -> (i32, Vec<(ErrorCode, i64)>) {
     let partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
     let results = partitions.map(|partition| (ErrorCode(partition.error_code), partition.base_offset));
     (header.correlation_id, results.collect())
+}
+
+#[test]
+fn requests_wait_for_a_hung_disk_beyond_their_timeout() {
+    with_node("", |node| async move {
+        node.create_topic("t", 2).await;
+        let mut stream = connect(&node).await;
+        node.disk().inject(Fault::on_every_change(FaultKind::Hang));
+        for (id, acks) in [(1, 0), (2, 1), (3, -1)] {
+            let request = produce(id, acks, &[(0, "a"), (1, "b")]);
+            stream.send(&[Part::Bytes(&request)]).await.unwrap();
+            assert!(time::timeout(5 * TIMEOUT, reply(&mut stream)).await.is_err());
+        }
+        let metadata = node.send(&MetadataRequest::default()).await;
+        assert_eq!(metadata.brokers.len(), 1);
+        node.disk().clear_faults();
+        for (id, offset) in [(2, 1), (3, 2)] {
+            let response = parse_response(&reply(&mut stream).await.unwrap());
+            assert_eq!(response, (id, vec![(ErrorCode::NONE, offset); 2]));
+        }
+    });
 }
 
 #[test]

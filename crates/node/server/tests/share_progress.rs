@@ -205,12 +205,12 @@ fn deleted_records_do_not_count_as_lag() {
         assert_eq!(a.fetch(&[]).await, []);
         produce(&node, 10).await;
         let log = node.replicas.partition_by_name("t", PartitionId(0)).unwrap();
-        log.delete_records(Some(Offset(4))).unwrap();
+        log.delete_records(Some(Offset(4))).result().await.unwrap();
         time::sleep(Duration::from_secs(1)).await;
         assert_eq!(offsets(&node).await, (4, 6));
         drop(a);
         time::sleep(Duration::from_secs(1)).await;
-        log.delete_records(Some(Offset(10))).unwrap();
+        log.delete_records(Some(Offset(10))).result().await.unwrap();
         assert_eq!(offsets(&node).await, (4, 0));
     });
 }

@@ -37,8 +37,6 @@ pub(crate) struct ActiveSegment {
     writeback_position: u32,
     /// The bytes of earlier segments that were still dirty when the log rolled to this segment.
     pub(crate) inherited_dirty_bytes: u64,
-    /// The size at which the segment was sealed and all its files were synced, in preparation for a roll.
-    pub(crate) synced_size: Option<u32>,
 }
 
 initial_value!(ActiveSegment, ActiveSegment::deferred());
@@ -68,7 +66,6 @@ impl ActiveSegment {
         Self {
             writeback_position: segment.size,
             inherited_dirty_bytes: 0,
-            synced_size: None,
             recent: RecentBatches::default(),
             segment,
             is_deferred: false,
@@ -77,6 +74,13 @@ impl ActiveSegment {
             bytes_since_index_entry: 0,
             roll_jitter_ms: options.roll_jitter_ms,
         }
+    }
+
+    /// Updates this read-only copy to the state of `source`. Makes no system call.
+    pub(crate) fn follow(&mut self, source: &Self, dir: &PartitionDir) {
+        self.segment.follow(&source.segment);
+        self.recent.follow(&source.recent, &dir.env.tail_cache);
+        self.is_deferred = source.is_deferred;
     }
 
     /// Converts the active segment into an immutable segment. Call [`Self::seal`] first.
@@ -278,6 +282,11 @@ impl ActiveSegment {
         Ok(indexes.offsets.is_full() || indexes.times.is_full())
     }
 
+    /// Returns whether the indexes and the first timestamp are in memory, so that [`Self::should_roll`] reads no file.
+    pub(crate) fn is_loaded(&self) -> bool {
+        self.segment.indexes.get().is_some() && self.segment.first_timestamp.get().is_some()
+    }
+
     /// Returns whether the indexes have capacity for the entries of `batches` more batches.
     pub(crate) fn can_index(&self, dir: &PartitionDir, batches: usize) -> Result<bool> {
         let indexes = self.indexes(dir)?;
@@ -297,7 +306,6 @@ impl ActiveSegment {
     pub(crate) fn truncate_to(&mut self, dir: &PartitionDir, offset: Offset, now: Timestamp) -> Result<()> {
         let found = self.find(dir, offset)?;
         self.recent = RecentBatches::default();
-        self.synced_size = None;
         self.segment.transactions.truncate_to(dir, offset)?;
         let indexes = self.indexes_mut(dir)?;
         indexes.offsets.truncate_to(dir, offset)?;

@@ -9,6 +9,7 @@
 
 use std::io::ErrorKind;
 use std::path::Path;
+use std::sync::Arc;
 
 use klamm_io::{FileHandle, OpenMode};
 use klamm_types::Offset;
@@ -36,8 +37,8 @@ pub(crate) struct IndexFile<E> {
     file: FileSlot,
     /// The number of entries in the file.
     written: u32,
-    /// Buffered entries that follow those in the file.
-    pending: Vec<E>,
+    /// Buffered entries that follow those in the file. A change replaces the list, because readers share it.
+    pending: Option<Arc<[E]>>,
     last: Option<E>,
     entries_max: u32,
     /// The file length, or `None` if the file does not exist.
@@ -75,7 +76,7 @@ impl<E: IndexEntry> IndexFile<E> {
         entries: &[E],
     ) -> Result<Self> {
         let mut index = Self::for_empty_segment(base_offset, bytes_max, file_len);
-        index.pending = entries.to_vec();
+        index.pending = Some(entries.into());
         index.last = entries.last().copied();
         if entries.len() * E::SIZE >= WRITE_BYTES {
             index.write_pending(dir)?;
@@ -98,7 +99,7 @@ impl<E: IndexEntry> IndexFile<E> {
             base_offset,
             file: FileSlot::default(),
             written: 0,
-            pending: Vec::new(),
+            pending: None,
             last: None,
             entries_max: bytes_max / E::SIZE as u32,
             file_len: None,
@@ -122,10 +123,26 @@ impl<E: IndexEntry> IndexFile<E> {
         })
     }
 
+    /// Like [`Self::snapshot`], but opens no file.
+    pub(crate) fn share(&self) -> Self {
+        Self {
+            file: match self.written {
+                0 => FileSlot::default(),
+                _ => self.file.share(),
+            },
+            pending: self.pending.clone(),
+            ..*self
+        }
+    }
+
+    fn pending(&self) -> &[E] {
+        self.pending.as_deref().unwrap_or_default()
+    }
+
     /// Returns whether [`Self::search`] can run without waiting for the disk.
     pub(crate) fn is_search_cached(&self, is_before: impl Fn(&E) -> bool) -> bool {
         self.written == 0
-            || self.pending.first().or(self.last.as_ref()).is_some_and(is_before)
+            || self.pending().first().or(self.last.as_ref()).is_some_and(is_before)
             || self.file.is_cached(0..u64::from(self.written) * E::SIZE as u64)
     }
 
@@ -134,7 +151,7 @@ impl<E: IndexEntry> IndexFile<E> {
     }
 
     pub(crate) fn entries(&self) -> u32 {
-        self.written + self.pending.len() as u32
+        self.written + self.pending().len() as u32
     }
 
     pub(crate) fn entries_max(&self) -> u32 {
@@ -147,7 +164,7 @@ impl<E: IndexEntry> IndexFile<E> {
 
     pub(crate) fn get(&self, dir: &PartitionDir, n: u32) -> Result<Option<E>> {
         match n.checked_sub(self.written) {
-            Some(pending) => Ok(self.pending.get(pending as usize).copied()),
+            Some(pending) => Ok(self.pending().get(pending as usize).copied()),
             None => Ok(self.read(dir, n, 1)?.first().copied()),
         }
     }
@@ -161,9 +178,9 @@ impl<E: IndexEntry> IndexFile<E> {
             Some(last) if is_before(&last) => return Ok((self.entries(), Some(last))),
             Some(_) => {}
         }
-        let in_pending = self.pending.partition_point(&is_before);
+        let in_pending = self.pending().partition_point(&is_before);
         if let Some(found) = in_pending.checked_sub(1) {
-            return Ok((self.written + in_pending as u32, self.pending.get(found).copied()));
+            return Ok((self.written + in_pending as u32, self.pending().get(found).copied()));
         }
         if self.written == 0 {
             return Ok((0, None));
@@ -186,9 +203,9 @@ impl<E: IndexEntry> IndexFile<E> {
     pub(crate) fn append(&mut self, dir: &PartitionDir, entry: E) -> Result<()> {
         let is_sorted = self.last.is_none_or(|last| entry.follows(&last));
         assert!(is_sorted, "index entries must be appended in increasing order");
-        self.pending.push(entry);
+        self.pending = Some(self.pending().iter().copied().chain([entry]).collect());
         self.last = Some(entry);
-        if self.pending.len() * E::SIZE < WRITE_BYTES {
+        if self.pending().len() * E::SIZE < WRITE_BYTES {
             return Ok(());
         }
         match self.write_pending(dir) {
@@ -201,9 +218,10 @@ impl<E: IndexEntry> IndexFile<E> {
 
     pub(crate) fn truncate(&mut self, dir: &PartitionDir, entries: u32) -> Result<()> {
         if entries < self.entries() {
-            self.pending.truncate(entries.saturating_sub(self.written) as usize);
+            let retained = self.pending().get(..entries.saturating_sub(self.written) as usize);
+            self.pending = retained.map(Arc::from);
             self.written = self.written.min(entries);
-            self.last = match self.pending.last() {
+            self.last = match self.pending().last() {
                 Some(entry) => Some(*entry),
                 None => self.last_written(dir)?,
             };
@@ -213,7 +231,7 @@ impl<E: IndexEntry> IndexFile<E> {
 
     /// Trims the file to its entries when the segment is sealed. Returns `true` if the file changed.
     pub(crate) fn trim(&mut self, dir: &PartitionDir) -> Result<bool> {
-        let mut is_changed = !self.pending.is_empty();
+        let mut is_changed = !self.pending().is_empty();
         self.write_pending(dir)?;
         let len = u64::from(self.written) * E::SIZE as u64;
         if self.file_len != Some(len) {
@@ -230,7 +248,7 @@ impl<E: IndexEntry> IndexFile<E> {
     /// Returns the index file of a sealed segment for syncing.
     pub(crate) fn handle(&self, dir: &PartitionDir) -> Result<FileHandle> {
         assert!(
-            self.pending.is_empty(),
+            self.pending().is_empty(),
             "a sealed segment has index entries that were not written to its index file"
         );
         self.file(dir)
@@ -242,11 +260,11 @@ impl<E: IndexEntry> IndexFile<E> {
     }
 
     fn write_pending(&mut self, dir: &PartitionDir) -> Result<()> {
-        if self.pending.is_empty() {
+        if self.pending().is_empty() {
             return Ok(());
         }
-        let mut bytes = Vec::with_capacity(self.pending.len() * E::SIZE);
-        for entry in &self.pending {
+        let mut bytes = Vec::with_capacity(self.pending().len() * E::SIZE);
+        for entry in self.pending() {
             entry.encode(self.base_offset, &mut bytes);
         }
         let path = dir.file(self.name());
@@ -256,8 +274,8 @@ impl<E: IndexEntry> IndexFile<E> {
             self.file_len = Some(self.bytes_max());
         }
         self.file(dir)?.write_all_at(&bytes, position).disk("write", &path)?;
-        self.written += self.pending.len() as u32;
-        self.pending.clear();
+        self.written += self.pending().len() as u32;
+        self.pending = None;
         Ok(())
     }
 

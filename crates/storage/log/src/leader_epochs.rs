@@ -240,6 +240,14 @@ impl LeaderEpochs {
         self.dirty_from = Some(self.dirty_from.map_or(start_offset, |from| from.min(start_offset)));
     }
 
+    /// Updates this read-only copy to the entries of `source`.
+    pub(crate) fn follow(&mut self, source: &Self) {
+        if self.version != source.version {
+            self.entries = source.entries.clone();
+            self.version = source.version;
+        }
+    }
+
     pub fn entries(&self) -> &[EpochEntry] {
         &self.entries
     }

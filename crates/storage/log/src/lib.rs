@@ -59,11 +59,11 @@ pub use offset_checkpoint::{OffsetCheckpoint, OffsetEntries, Offsets};
 pub use open_files::OpenFiles;
 pub use partition_dir::LogEnv;
 pub use partition_log::{
-    ActiveProducer, AppendInfo, AppendOrigin, BatchValidator, CleanableRange, ClosePlan, CompactionGaps, DueFiles,
-    FetchIsolation, FlushPlan, LeaderAppend, ListedOffset, LocalTransactions, LogHealth, LogReader, LogSegments,
-    LogView, MissingTopicId, OpenState, PartitionLog, PerBatch, ReadInfo, ReadSearch, ReadStart, RebuiltSnapshot,
-    Reconciliation, ReconciliationStep, RecoveryProgress, RemoteState, RetentionPlan, SegmentExport, SegmentIndexer,
-    SegmentTotals, SnapshotSync, TimeLookup, Writeback,
+    ActiveProducer, AppendInfo, AppendOrigin, AppendSize, BatchValidator, CleanableRange, ClosePlan, CompactionGaps,
+    DueFiles, FetchIsolation, FlushPlan, LeaderAppend, ListedOffset, LocalTransactions, LogHealth, LogReader,
+    LogSegments, LogSnapshot, LogStatus, LogView, MissingTopicId, OpenState, PartitionLog, PerBatch, ReadInfo,
+    ReadSearch, ReadStart, RebuiltSnapshot, Reconciliation, ReconciliationStep, RecoveryProgress, RemoteState,
+    RetentionPlan, SegmentExport, SegmentIndexer, SegmentTotals, SnapshotSync, TimeLookup, Writeback,
 };
 pub use producer_state::{ProducerStates, VerificationGuard};
 pub use region::{FileRegion, SegmentExtent};

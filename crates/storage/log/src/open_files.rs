@@ -145,6 +145,11 @@ impl FileSlot {
         })))
     }
 
+    /// Returns a second handle to this slot, so that both use the same open file.
+    pub(crate) fn share(&self) -> Self {
+        Self(OnceLock::from(self.0.get_or_init(Arc::default).clone()))
+    }
+
     /// Returns whether the file is open and `range` is in the page cache.
     pub(crate) fn is_cached(&self, range: Range<u64>) -> bool {
         let file = self.0.get().and_then(|slot| lock(&slot.file).clone());

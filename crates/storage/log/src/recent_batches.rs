@@ -16,7 +16,7 @@ pub(crate) struct RecentBatches {
     batches: VecDeque<RecentBatch>,
     /// No batch that precedes `batches` has this offset or a higher one.
     first_offset: Offset,
-    /// The contents of the last batches. The first read creates it.
+    /// The contents of the last batches. The first read or [`Self::follow`] creates it.
     tail: OnceLock<Arc<SegmentTail>>,
 }
 
@@ -55,6 +55,15 @@ impl RecentBatches {
             .partition_point(|batch| now.ms_since(batch.appended_at) > CACHED_MS);
         let keep_from = self.batches.get(expired).map_or(position, |batch| batch.position);
         tail.append(position.into(), pieces, keep_from.into());
+    }
+
+    /// Updates this read-only copy to the state of `source`, whose tail it shares.
+    pub(crate) fn follow(&mut self, source: &Self, cache: &Arc<TailCache>) {
+        self.batches.clone_from(&source.batches);
+        self.first_offset = source.first_offset;
+        if !source.batches.is_empty() {
+            self.tail = OnceLock::from(source.tail(cache));
+        }
     }
 
     pub(crate) fn tail(&self, cache: &Arc<TailCache>) -> Arc<SegmentTail> {

@@ -302,6 +302,27 @@ impl Segment {
         })
     }
 
+    /// Updates this read-only copy to the state of `source`, whose open files it shares. Makes no system call.
+    pub(crate) fn follow(&mut self, source: &Self) {
+        let indexes = source.indexes.get().map(|indexes| Indexes {
+            offsets: indexes.offsets.share(),
+            times: indexes.times.share(),
+        });
+        let mut transactions = std::mem::replace(&mut self.transactions, TransactionIndex::new(source.base_offset, 0));
+        transactions.follow(&source.transactions);
+        *self = Self {
+            file: source.file.share(),
+            indexes: indexes.map_or_else(OnceLock::new, OnceLock::from),
+            opening: Mutex::default(),
+            transactions,
+            max_timestamp: source.max_timestamp.clone(),
+            first_timestamp: source.first_timestamp.clone(),
+            corrupt_from: AtomicU32::new(source.intact_end()),
+            read_ahead: OnceLock::from(source.read_ahead()),
+            ..*source
+        };
+    }
+
     pub(crate) fn read_ahead(&self) -> Arc<ReadAhead> {
         self.read_ahead.get_or_init(Arc::default).clone()
     }

@@ -11,7 +11,7 @@
 //! There is no file before the first abort. Appended after the marker is in the log; synced with the segment.
 
 use std::io::ErrorKind;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use klamm_io::{FileHandle, OpenMode};
 use klamm_types::{Offset, ProducerId};
@@ -35,7 +35,7 @@ pub(crate) struct TransactionIndex {
     /// The size of the file in bytes when the segment was opened, or 0 if the file did not exist.
     len: u64,
     /// All entries, loaded on first use. Aborts are rare, so they fit in memory.
-    entries: OnceLock<Vec<AbortedTxn>>,
+    entries: OnceLock<Arc<Vec<AbortedTxn>>>,
     file: Option<FileHandle>,
 }
 
@@ -126,14 +126,14 @@ impl TransactionIndex {
         if let Some(entries) = self.entries.get() {
             return Ok(entries);
         }
+        if self.len == 0 {
+            return Ok(&[]);
+        }
         let entries = self.read(dir)?;
-        Ok(self.entries.get_or_init(|| entries))
+        Ok(self.entries.get_or_init(|| Arc::new(entries)))
     }
 
     fn read(&self, dir: &PartitionDir) -> Result<Vec<AbortedTxn>> {
-        if self.len == 0 {
-            return Ok(Vec::new());
-        }
         let path = dir.file(self.name());
         let bytes = dir.env.disk.read(&path).disk("read", &path)?;
         parse(self.base_offset, &bytes).ok_or_else(|| LogError::Corrupt {
@@ -222,9 +222,7 @@ impl TransactionIndex {
         let file = self.open(dir)?;
         file.write_all_at(&entry.encode(), position).disk("write", &path)?;
         self.len = position + AbortedTxn::SIZE as u64;
-        if let Some(entries) = self.entries.get_mut() {
-            entries.push(entry);
-        }
+        self.entries_mut().push(entry);
         Ok(())
     }
 
@@ -242,7 +240,7 @@ impl TransactionIndex {
     pub(crate) fn reset(&mut self, dir: &PartitionDir) -> Result<()> {
         let _ = self.entries.take();
         if self.len > 0 {
-            let _ = self.entries.set(Vec::new());
+            let _ = self.entries.set(Arc::default());
             self.truncate_entries(dir, 0)?;
         }
         Ok(())
@@ -253,10 +251,32 @@ impl TransactionIndex {
         let file = dir.open(self.name(), OpenMode::ReadWrite)?;
         file.set_len(len).disk("truncate", &dir.file(self.name()))?;
         self.len = len;
-        if let Some(entries) = self.entries.get_mut() {
-            entries.truncate(retained);
-        }
+        self.entries_mut().truncate(retained);
         Ok(())
+    }
+
+    /// Returns the loaded entries, which are empty if there is no file.
+    fn entries_mut(&mut self) -> &mut Vec<AbortedTxn> {
+        self.entries.get_or_init(Arc::default);
+        Arc::make_mut(self.entries.get_mut().expect("the entries were just initialized"))
+    }
+
+    /// Updates this read-only copy to the state of `source`. It has its own list and adds only the new entries, because
+    /// sharing the list would make every abort copy all earlier ones.
+    pub(crate) fn follow(&mut self, source: &Self) {
+        (self.base_offset, self.len) = (source.base_offset, source.len);
+        let Some(entries) = source.entries.get() else {
+            self.entries.take();
+            return;
+        };
+        let own = self.entries.get().map_or(&[][..], |own| own);
+        let is_prefix = entries.get(..own.len()).is_some_and(|start| start.last() == own.last());
+        let retained = if is_prefix { own.len() } else { 0 };
+        if !is_prefix || retained < entries.len() || self.entries.get().is_none() {
+            let own = self.entries_mut();
+            own.truncate(retained);
+            own.extend_from_slice(&entries[retained..]);
+        }
     }
 
     pub(crate) fn has_file(&self) -> bool {

@@ -22,5 +22,6 @@ mod removals;
 mod rolling;
 mod scrubbing;
 mod simulated;
+mod snapshots;
 mod tail_cache;
 mod tiering;

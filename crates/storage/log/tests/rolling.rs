@@ -1,4 +1,4 @@
-//! Tests that the syncs of a segment roll can run before the append, without the log lock.
+//! Tests that an append which fits into the active segment neither rolls the log nor syncs.
 
 use std::path::Path;
 
@@ -12,7 +12,7 @@ use crate::simulated::{AppendFrom, new_log};
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
 
 #[test]
-fn an_append_does_not_sync_after_the_predicted_flush() {
+fn an_append_that_fits_does_not_sync() {
     for (flush_messages, flush_interval) in [(1, 1), (1, 3), (3, 7), (i64::MAX, 1), (i64::MAX, 100)] {
         let config = LogConfig {
             segment_bytes: 1000,
@@ -25,19 +25,17 @@ fn an_append_does_not_sync_after_the_predicted_flush() {
         for number in 1..=40 {
             let mut batch = batches::keyless(NOW, &[7; 150]);
             let checked = log.batch_validator().check(&mut batch, AppendOrigin::Client).unwrap();
-            let may_sync = log.append_may_sync([*checked.header()]);
+            let fits = log.fits_active_segment(&[*checked.header()].into_iter().collect());
             let base = log.segments().active_base_offset();
-            if may_sync {
-                let plan = log.start_roll_flush().unwrap();
-                log.finish_flush(&plan, plan.run()).unwrap();
+            if fits {
+                disk.inject(Fault::once(DiskOp::Sync, FaultKind::Io));
+                disk.inject(Fault::once(DiskOp::SyncDir, FaultKind::Io));
             }
-            disk.inject(Fault::once(DiskOp::Sync, FaultKind::Io));
-            disk.inject(Fault::once(DiskOp::SyncDir, FaultKind::Io));
             log.append_from_client(&mut batch).unwrap();
-            assert_eq!(disk.faults(), 2, "the append synced");
+            assert_eq!(disk.faults(), if fits { 2 } else { 0 }, "the append synced");
             disk.clear_faults();
             let has_rolled = log.segments().active_base_offset() > base;
-            assert!(has_rolled || !may_sync, "only a roll needs a sync");
+            assert_eq!(fits, !has_rolled && number > 1);
             if has_rolled && log.recovery_point() >= log.segments().active_base_offset() {
                 for extension in ["log", "index", "timeindex"] {
                     assert!(

@@ -10,7 +10,7 @@ use klamm_mirror::batch::{InvalidBatch, ProducerIdMapping, Translator, abort_mar
 use klamm_mirror::divergence::LagTracker;
 use klamm_mirror::{Failure, FailureKind, Gap, Progress, Record, RecordKey};
 use klamm_records::Batches;
-use klamm_types::{LeaderEpoch, Offset, Timestamp};
+use klamm_types::{LeaderEpoch, Offset};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::interruption::{Interruption, Result};
@@ -290,7 +290,7 @@ impl LocalCopy {
         let start = source_start.min(self.end);
         if start > Offset::ZERO && start > self.led.leader.log()?.start {
             self.wait_for_commit(start).await?;
-            self.led.leader.advance_log_start(start)?;
+            self.led.leader.advance_log_start(start).result().await?;
         }
         Ok(())
     }
@@ -306,25 +306,15 @@ impl LocalCopy {
         if batches.is_empty() {
             return Ok(());
         }
-        let bytes = batches.len();
-        let mut count = 0;
-        let mut newest = Timestamp::NONE;
-        let mut end = self.end;
-        for batch in Batches::new(batches).flatten() {
-            count += 1;
-            newest = newest.max(batch.max_timestamp());
-            end = batch.next_offset();
-        }
-        let leader = &self.led.leader;
-        if leader.partition.growth_may_sync(count, bytes, newest) {
+        let end = Batches::new(batches)
+            .flatten()
+            .last()
+            .map_or(self.end, |batch| batch.next_offset());
+        let write = self.led.leader.append(self.end, batches);
+        if write.is_queued() {
             *turn = None;
-            let partition = leader.partition.clone();
-            self.io
-                .disk_threads
-                .run(move || partition.sync_for_growth(count, bytes, newest))
-                .await;
         }
-        let throttle_ms = leader.append(self.end, batches)?;
+        let throttle_ms = write.result().await?;
         self.end = end;
         if throttle_ms > 0 {
             *turn = None;

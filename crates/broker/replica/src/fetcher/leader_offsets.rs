@@ -32,7 +32,7 @@ impl LeaderOffsets<'_> {
 
     /// Returns the first offset on the leader's disk.
     pub(super) async fn local_start(&self) -> Option<Offset> {
-        let is_tiered = self.partition.inspect_log(|log| log.config().tiering.is_some())?;
+        let is_tiered = self.partition.inspect(|log| log.config().tiering.is_some())?;
         Some(self.list(if is_tiered { EARLIEST_LOCAL } else { EARLIEST }).await?.0)
     }
 

@@ -4,10 +4,9 @@ use std::sync::Arc;
 
 use klamm_client::Connection;
 use klamm_config::keys;
-use klamm_log::{EpochEndOffset, LogError, PartitionLog, TruncationReason};
+use klamm_log::{EpochEndOffset, LogError, TruncationReason};
 use klamm_protocol::Records;
 use klamm_protocol::messages::fetch_response::PartitionData;
-use klamm_records::Batches;
 use klamm_types::{ErrorCode, LeaderEpoch, Offset};
 
 use super::Fetchers;
@@ -65,14 +64,8 @@ impl LogUpdater<'_> {
         };
         self.fetchers
             .count_fetched(partition, self.id.kind, fetched.records.len() as u64);
-        if needs_roll_flush(partition, &fetched) {
-            let limit = partition.sync_limit();
-            let flusher = self.fetchers.flusher.clone();
-            let partition = partition.clone();
-            let flush = move || flusher.flush_for_roll(&partition);
-            limit.run(&self.fetchers.context.io.disk_threads, flush).await;
-        }
-        match partition.append_fetched(&fetched, &*self.fetchers.context.io.clock) {
+        let appended = partition.append_fetched(&fetched, &self.fetchers.context.io.clock);
+        match appended.result().await {
             Ok(FollowerStep::Append | FollowerStep::Retry) => Outcome::Done,
             Ok(FollowerStep::MarkGap) => {
                 self.on_disk(partition, move |partition| partition.follower_log(position).mark_gap())
@@ -134,7 +127,7 @@ impl LogUpdater<'_> {
     /// Handles `OFFSET_MOVED_TO_TIERED_STORAGE` by restarting the log at the end of a remote segment. The partition backs off
     /// while that segment's state is downloaded, so that a slow store does not delay the other partitions.
     async fn restart_after_remote(&self, partition: &Arc<Partition>, position: FetchPosition) -> Outcome {
-        let is_new = partition.inspect_log(|log| log.config().tiering.map(|_| log.is_empty()));
+        let is_new = partition.inspect(|log| log.config().tiering.map(|_| log.is_empty()));
         let (Some(is_new), Ok(tier)) = (is_new.flatten(), self.fetchers.context.work.remote_tier.get()) else {
             return Outcome::Pause;
         };
@@ -189,7 +182,7 @@ impl LogUpdater<'_> {
     fn handle_error(&self, partition: &Partition, error: &PartitionError) -> Outcome {
         if let PartitionError::Offline
         | PartitionError::DiskFull
-        | PartitionError::Stalled
+        | PartitionError::SlowDisk
         | PartitionError::Log(LogError::OutOfSpace { .. }) = error
         {
             // Back off without logging an error, because other components already log deletions and disk problems.
@@ -204,15 +197,4 @@ impl LogUpdater<'_> {
         }
         Outcome::Pause
     }
-}
-
-/// Returns whether appending `fetched` may sync under the partition lock. A stalled disk rejects the append instead.
-fn needs_roll_flush(partition: &Partition, fetched: &FetchedRecords<'_>) -> bool {
-    let may_sync = |log: &PartitionLog| {
-        let headers = Batches::new(fetched.records).flatten().map(|batch| *batch.header());
-        log.log_end_offset() == fetched.position.offset && log.append_may_sync(headers)
-    };
-    !fetched.records.is_empty()
-        && partition.inspect_log(may_sync) == Some(true)
-        && partition.disk().latency().healthy_period().is_some()
 }

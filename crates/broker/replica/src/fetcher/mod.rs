@@ -131,26 +131,25 @@ impl Fetchers {
     /// Returns whether a fetcher must wait for its disk, because a fetch would add idle replicas to their ISRs again.
     fn is_suspended(&self, id: FetcherId) -> bool {
         let disk = self.disk_of(id);
-        disk.is_suspended() && disk.latency().has_overdue_call()
+        disk.is_suspended() && disk.health().has_overdue_job()
     }
 
     /// Checkpoints the offsets that a fetcher's truncations have lowered. Waits for a stalled disk, which a checkpoint skips,
     /// and retries while disk space or file descriptors are exhausted.
     async fn checkpoint_truncations(&self, id: FetcherId) {
         let disk = self.disk_of(id);
-        let latency = disk.latency();
         let directory = disk.directory_id();
         loop {
-            if let Some(period) = latency.healthy_period() {
-                let checkpointer = self.checkpointer.clone();
-                let write = move || checkpointer.try_checkpoint_logs(directory);
-                if !self.context.io.disk_threads.run(write).await {
-                    time::sleep(CHECKPOINT_BACKOFF).await;
-                } else if latency.healthy_period() == Some(period) {
-                    return;
-                }
+            if disk.health().is_stalled() {
+                time::sleep(DISK_POLL_INTERVAL).await;
+                continue;
             }
-            time::sleep(DISK_POLL_INTERVAL).await;
+            let checkpointer = self.checkpointer.clone();
+            let write = move || checkpointer.try_checkpoint_logs(directory);
+            if self.context.io.disk_threads.run(write).await {
+                return;
+            }
+            time::sleep(CHECKPOINT_BACKOFF).await;
         }
     }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 use klamm_client::{Connection, fetch_partition, fetch_topic, fetched_bytes};
 use klamm_config::keys;
 use klamm_io::{LogRateLimiter, Monotonic, Tasks, time};
-use klamm_log::{CleanedSegment, LogConfig, LogError, PartitionLog, Reconciliation, ReconciliationStep};
+use klamm_log::{CleanedSegment, LogConfig, LogError, Reconciliation, ReconciliationStep};
 use klamm_protocol::messages::fetch_request::{FetchPartition, FetchRequest};
 use klamm_types::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionId, Uuid};
 use parking_lot::Mutex;
@@ -320,7 +320,7 @@ impl<'a> Attempt<'a> {
             })?
         };
         let sent_at = self.fetchers.context.io.clock.monotonic();
-        let config = self.partition.inspect_log(PartitionLog::shared_config);
+        let config = self.partition.inspect(|log| log.config().clone());
         let response = self.connection.send(&request).await;
         let response = response.map_err(|error| AttemptError::Leader(error.to_string()))?;
         let data = response.responses.first().and_then(|topic| topic.partitions.first());

@@ -290,6 +290,10 @@ impl Fetcher {
             let now = self.context.io.clock.monotonic();
             state.paused_until.get_or_insert(now.plus(SUSPENSION_BACKOFF));
         }
+        if next.is_some_and(|next| next.awaits_truncation) {
+            let now = self.context.io.clock.monotonic();
+            state.paused_until.get_or_insert(now.plus(TRUNCATION_BACKOFF));
+        }
         let is_paused = state.paused_until.is_some();
         self.paused.extend(state.paused_until.map(|until| (until, replica)));
         if state.partition.owes_group_commit() {
@@ -510,6 +514,8 @@ const RECONNECT_BACKOFF_MAX: Duration = Duration::from_secs(1);
 const PARTITION_BACKOFF: Duration = Duration::from_millis(5);
 /// The backoff of a partition that exceeds the replication throttle.
 const THROTTLE_BACKOFF: Duration = Duration::from_millis(100);
+/// The backoff of a partition that another fetcher is still truncating.
+const TRUNCATION_BACKOFF: Duration = Duration::from_millis(20);
 /// A leader that has records to send responds within this time.
 const RESPONSE_GRACE: Duration = Duration::from_millis(2);
 /// The minimum time between interruptions of a fetch in flight. Each interruption requires a new connection and a full

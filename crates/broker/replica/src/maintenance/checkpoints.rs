@@ -6,12 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use klamm_log::{OffsetCheckpoint, Offsets, PartitionLog};
+use klamm_io::{Io, time};
+use klamm_log::{LogSnapshot, OffsetCheckpoint, Offsets};
 use klamm_types::{Offset, TopicPartition, Uuid};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::context::BrokerContext;
 use crate::directory::Directory;
+use crate::disk_health::CHECK_INTERVAL;
 use crate::failures::FailureHandler;
 use crate::log_directories::LogDirectories;
 use crate::move_table::MoveTable;
@@ -77,20 +79,26 @@ impl Checkpointer {
     pub(crate) fn checkpoint_removals(&self, has_renames: impl Fn(&Directory) -> bool) {
         let first_round = self.write_all();
         for directory in self.directories.online() {
-            let latency = directory.disk_guard().latency();
-            let attempts = &self.attempts[&directory.id()];
             let attempts = if has_renames(directory) {
-                Some(attempts.lock())
+                Some(self.attempts[&directory.id()].lock())
             } else {
-                latency
-                    .lock_unless_stuck(attempts)
-                    .filter(|_| !latency.has_overdue_call())
+                self.lock_attempts_unless_overdue(directory)
             };
             if let Some(mut attempts) = attempts {
                 mark_skipped_files(directory, &mut attempts, first_round);
                 self.prune_unwritten_files(directory);
             }
         }
+    }
+
+    /// Returns `None` instead of waiting for a thread that is blocked on the directory's disk.
+    fn lock_attempts_unless_overdue(&self, directory: &Directory) -> Option<MutexGuard<'_, Attempts>> {
+        while !directory.disk_guard().health().has_overdue_job() {
+            if let Some(attempts) = self.attempts[&directory.id()].try_lock_for(CHECK_INTERVAL) {
+                return Some(attempts);
+            }
+        }
+        None
     }
 
     /// Tries to write all checkpoints, and returns a round number that is higher than those of all earlier calls.
@@ -121,7 +129,7 @@ impl Checkpointer {
         // Kafka detects a missing directory because it also rewrites unchanged checkpoints.
         for directory in self.directories.online().filter(|directory| !directory.is_stalled()) {
             let check = || directory.log_dir().check_is_present();
-            if let Err(error) = directory.disk_guard().latency().track(check) {
+            if let Err(error) = directory.disk_guard().health().track(check) {
                 self.failures.handle_directory_error(directory.id(), &error);
             }
         }
@@ -169,6 +177,32 @@ impl Checkpointer {
         self.write_with_log_starts(&[OffsetCheckpoint::LogStartOffset])
     }
 
+    /// Like [`Self::checkpoint_log_starts`], but retries until no disk of `directories` is too slow. Returns those of them whose
+    /// file could not be written for another reason.
+    pub(crate) async fn wait_for_log_starts(
+        self: &Arc<Self>,
+        io: &Io,
+        mut directories: BTreeSet<Uuid>,
+    ) -> BTreeSet<Uuid> {
+        let is_stalled = |id: &Uuid| {
+            self.directories
+                .get(*id)
+                .is_some_and(|directory| directory.is_stalled())
+        };
+        while !directories.is_empty() {
+            let checkpointer = self.clone();
+            let unwritten = io.disk_threads.run(move || checkpointer.checkpoint_log_starts()).await;
+            directories.retain(|id| unwritten.contains(id));
+            if !directories.iter().any(is_stalled) {
+                break;
+            }
+            while directories.iter().any(is_stalled) {
+                time::sleep(CHECK_INTERVAL).await;
+            }
+        }
+        directories
+    }
+
     /// Changes of future logs are not tracked, so a checkpoint counts as outdated during a move.
     fn may_be_outdated(&self, checkpoint: OffsetCheckpoint) -> bool {
         self.work.is_stale(checkpoint) || !self.move_table.all().is_empty()
@@ -178,7 +212,7 @@ impl Checkpointer {
     /// durable. Returns the IDs of the directories where a file was not written.
     fn write_with_log_starts(&self, checkpoints: &[OffsetCheckpoint]) -> Vec<Uuid> {
         let start = |partition: Arc<Partition>| {
-            let offset = partition.inspect_unless_hung(PartitionLog::log_start_offset)?;
+            let offset = partition.inspect(LogSnapshot::log_start_offset)?;
             Some((partition, offset))
         };
         let advanced = self.work.partitions(Work::LogStartCheckpoint);
@@ -213,14 +247,10 @@ impl Checkpointer {
         // A future log is listed under its partition's name.
         let mut partitions = self.work.partitions(Work::Stored);
         partitions.extend(self.move_table.copies());
-        let mut logs = Vec::new();
-        let mut stuck = Vec::new();
-        for partition in &partitions {
-            match LogEntries::of(partition) {
-                Ok(entries) => logs.extend(entries),
-                Err(directory) => stuck.push(directory),
-            }
-        }
+        let logs: Vec<_> = partitions
+            .iter()
+            .filter_map(|partition| LogEntries::of(partition))
+            .collect();
         drop(latest_round);
         let mut unwritten = Vec::new();
         for ((checkpoint, directory), unopened) in files.into_iter().zip(&unopened) {
@@ -235,7 +265,7 @@ impl Checkpointer {
             // The sort is stable, so the entry of an open log replaces the entry that was read at startup.
             entries.sort_by_key(|(name, _)| *name);
             entries.dedup_by_key(|(name, _)| *name);
-            if stuck.contains(&directory.id()) || !self.write_file(directory, checkpoint, &entries, round) {
+            if !self.write_file(directory, checkpoint, &entries, round) {
                 unwritten.push((checkpoint, directory.id()));
             }
         }
@@ -253,8 +283,7 @@ impl Checkpointer {
         entries: &[(&TopicPartition, Offset)],
         round: u64,
     ) -> bool {
-        let latency = directory.disk_guard().latency();
-        let Some(mut attempts) = latency.lock_unless_stuck(&self.attempts[&directory.id()]) else {
+        let Some(mut attempts) = self.lock_attempts_unless_overdue(directory) else {
             return false;
         };
         let latest = attempts.entry(checkpoint.file_name()).or_default();
@@ -300,14 +329,14 @@ struct LogEntries<'a> {
 }
 
 impl<'a> LogEntries<'a> {
-    fn of(partition: &'a Partition) -> Result<Option<Self>, Uuid> {
-        partition.inspect_in_directory(|directory, log: &PartitionLog| Self {
+    fn of(partition: &'a Partition) -> Option<Self> {
+        partition.inspect_in_directory(|directory, log| Self {
             name: partition.name(),
             directory,
             high_watermark: log.high_watermark(),
-            recovery_point: log.verified_recovery_point(),
-            log_start: log.has_explicit_log_start().then(|| log.log_start_offset()),
-            cleaned_to: log.cleaned_to(),
+            recovery_point: log.status().verified_recovery_point,
+            log_start: log.status().has_explicit_log_start.then(|| log.log_start_offset()),
+            cleaned_to: log.status().cleaned_to,
         })
     }
 

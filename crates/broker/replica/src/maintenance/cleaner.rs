@@ -263,7 +263,7 @@ impl Cleaner {
                 continue;
             }
             let state =
-                partition.inspect_log(|log| CleanableRange::of(log).map(|found| (found, log.config().min_dirty_ratio)));
+                partition.read_log(|log| CleanableRange::of(log).map(|found| (found, log.config().min_dirty_ratio)));
             let (cleanable, min_ratio) = match state {
                 Some(Ok((Some(cleanable), min_ratio))) => (cleanable, min_ratio),
                 Some(Err(error)) => {

@@ -19,7 +19,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use klamm_io::{Monotonic, TaskKind, Tasks, time};
-use klamm_log::{FlushPlan, LogError, PartitionLog};
+use klamm_log::{LogSnapshot, PartitionLog};
 use klamm_types::{Offset, Uuid};
 
 use super::Checkpointer;
@@ -69,22 +69,13 @@ impl Flusher {
 
     /// Flushes a log without blocking appends. Anything left unflushed is retried later.
     pub(crate) fn flush(&self, partition: &Partition) {
-        self.run_plan(partition, PartitionLog::start_flush);
-    }
-
-    /// Runs the syncs of the next segment roll without the partition lock.
-    pub(crate) fn flush_for_roll(&self, partition: &Partition) {
-        self.run_plan(partition, PartitionLog::start_roll_flush);
-    }
-
-    fn run_plan(&self, partition: &Partition, start: fn(&mut PartitionLog) -> Result<FlushPlan, LogError>) {
         let _files = partition.disk_work.hold_files();
-        let plan = match partition.with_log(start) {
+        let plan = match partition.with_log(PartitionLog::start_flush) {
             Some(Ok(plan)) => plan,
             Some(Err(error)) => return self.failures.log_failed(partition, &error),
             None => return,
         };
-        let outcome = partition.disk().latency().track_sync(|| plan.run());
+        let outcome = partition.disk().health().track_sync(|| plan.run());
         self.failures
             .run_on_log(partition, |log| log.finish_flush(&plan, outcome));
     }
@@ -152,7 +143,7 @@ impl Flusher {
         let mut disks: BTreeMap<Uuid, (SyncLimit, Vec<_>)> = BTreeMap::new();
         for partition in partitions {
             let entry = disks.entry(partition.directory_id());
-            let (_, jobs) = entry.or_insert_with(|| (partition.sync_limit(), Vec::new()));
+            let (_, jobs) = entry.or_insert_with(|| (partition.disk().sync_limit().clone(), Vec::new()));
             let flusher = self.clone();
             jobs.push(move || sync(&flusher, &partition));
         }
@@ -189,7 +180,7 @@ impl Flusher {
         loop {
             let done = match partition.with_log(PartitionLog::start_flush_sealed) {
                 Some(Ok(Some(plan))) => {
-                    let outcome = partition.disk().latency().track_sync(|| plan.run());
+                    let outcome = partition.disk().health().track_sync(|| plan.run());
                     partition.with_log(|log| log.finish_flush(&plan, outcome))
                 }
                 Some(Err(e)) => Some(Err(e)),
@@ -260,9 +251,7 @@ impl Flusher {
 
     fn commit_log(&self, partition: &Partition) -> bool {
         partition.disk_work.clear_group_commit_queued();
-        let end = partition
-            .inspect_log(PartitionLog::log_end_offset)
-            .unwrap_or(Offset::ZERO);
+        let end = partition.inspect(LogSnapshot::log_end_offset).unwrap_or(Offset::ZERO);
         self.flush(partition);
         partition.finish_group_commit(end)
     }

@@ -63,7 +63,7 @@ impl SegmentRepairer {
             // Retention has deleted the segment.
             return true;
         }
-        self.seal(partition, damage.segment);
+        self.seal(partition, damage.segment).await;
         let Some(_claim) = self.cleaner.claim_log(partition) else {
             return false;
         };
@@ -87,7 +87,7 @@ impl SegmentRepairer {
             };
             let name = partition.name();
             let end = partition
-                .with_log(|log| log.reader().segment_end_offset(damage.segment))
+                .inspect(|log| log.reader().segment_end_offset(damage.segment))
                 .flatten();
             tracing::error!(
                 partition = %name, segment = %damage.segment,
@@ -108,9 +108,12 @@ impl SegmentRepairer {
     }
 
     /// Rolls the log if `segment` is active, because only sealed segments can be checked and replaced.
-    pub(super) fn seal(&self, partition: &Partition, segment: Offset) {
-        if partition.with_log(|log| segment >= log.segments().active_base_offset()) == Some(true) {
-            self.failures.run_on_log(partition, PartitionLog::roll);
+    pub(super) async fn seal(&self, partition: &Arc<Partition>, segment: Offset) {
+        if partition.inspect(|log| segment >= log.segments().active_base_offset()) == Some(true) {
+            let failures = self.failures.clone();
+            let partition = partition.clone();
+            let roll = move || failures.run_on_log(&partition, PartitionLog::roll);
+            self.context.io.disk_threads.run(roll).await;
         }
     }
 
@@ -140,11 +143,17 @@ impl SegmentRepairer {
         let Some(repair) = self.copy_segment(&connection, partition, damage.segment, None).await? else {
             return Ok(false);
         };
-        if partition.inspect_log(|log| repair.loses_records(log)) == Some(true) {
+        let target = partition.clone();
+        let compare = move || {
+            let verdict = target.inspect_log(|log| (repair.loses_records(log), repair.fits_into(log)));
+            (repair, verdict.unwrap_or_default())
+        };
+        let (repair, (loses_records, fits)) = self.context.io.disk_threads.run(compare).await;
+        if loses_records {
             self.on_disk(move || repair.abandon()).await?;
             return Err("the replica lacks some records of the segment".to_owned());
         }
-        if partition.inspect_log(|log| repair.fits_into(log)) == Some(true) {
+        if fits {
             return self.swap_in(partition, repair).await;
         }
         self.on_disk(move || repair.abandon()).await?;
@@ -169,7 +178,9 @@ impl SegmentRepairer {
         repaired: &mut Option<Repair>,
     ) -> Result<bool, RepairError> {
         let prepare = |log: &mut PartitionLog| (Repair::prepare_full_copy(log), log.config().delete_retention_ms);
-        let Some((segments, retention_ms)) = partition.with_log(prepare) else {
+        let target = partition.clone();
+        let prepared = self.context.io.disk_threads.run(move || target.with_log(prepare));
+        let Some((segments, retention_ms)) = prepared.await else {
             return Ok(false);
         };
         let cleaner = self.cleaner.clone();
@@ -228,7 +239,7 @@ impl SegmentRepairer {
             return Ok(None);
         };
         loop {
-            let log_start = partition.inspect_log(PartitionLog::log_start_offset).unwrap_or(segment);
+            let log_start = partition.log_start_offset().unwrap_or(segment);
             let fetched = self
                 .read_from(connection, partition, repair.next_offset().max(log_start), repair.end())
                 .await;
@@ -325,7 +336,7 @@ impl SegmentRepairer {
 }
 
 fn is_damaged(partition: &Partition, damage: &Corruption) -> bool {
-    partition.with_log(|log| log.segments().is_corrupt(damage.segment)) == Some(true)
+    partition.inspect(|log| log.segments().is_corrupt(damage.segment)) == Some(true)
 }
 
 /// The state of a repair after one fetch response.

@@ -82,13 +82,8 @@ impl Scrubber {
             // Start at a random partition. Otherwise a node that restarts often would never scrub the last partitions.
             let first = self.context.io.random.below(partitions.len().max(1) as u64);
             partitions.rotate_left(first as usize);
-            let sealed_bytes = |partition: &Arc<Partition>| {
-                partition
-                    .inspect_unless_hung(|log| log.segments().sealed_bytes())
-                    .unwrap_or(0)
-            };
             let rate = ReadRate {
-                bytes: partitions.iter().map(sealed_bytes).sum(),
+                bytes: partitions.iter().map(|partition| sealed_bytes(partition)).sum(),
                 interval: self.scrub_interval(),
             };
             for partition in partitions {
@@ -105,10 +100,23 @@ impl Scrubber {
 
     async fn scrub_partition(self: &Arc<Self>, partition: &Arc<Partition>, rate: &ReadRate) {
         let mut from = Offset::ZERO;
-        while let Some(Some(scrub)) = partition.inspect_unless_hung(|log| Scrub::start(log, from)) {
+        // Skip a hung disk, which would delay the other disks.
+        while !partition.is_disk_hung()
+            && let Some(scrub) = self.start_scrub(partition, from).await
+        {
             from = scrub.end();
             self.scrub(partition, scrub, rate).await;
         }
+    }
+
+    /// Starts to check the first sealed segment from `offset` on.
+    async fn start_scrub(&self, partition: &Arc<Partition>, offset: Offset) -> Option<Scrub> {
+        if sealed_bytes(partition) == 0 {
+            return None;
+        }
+        let partition = partition.clone();
+        let start = move || partition.inspect_log(|log| Scrub::start(log, offset)).flatten();
+        self.context.io.disk_threads.run(start).await
     }
 
     async fn scrub(self: &Arc<Self>, partition: &Arc<Partition>, mut scrub: Scrub, rate: &ReadRate) {
@@ -122,13 +130,16 @@ impl Scrubber {
     }
 
     /// Checks the next chunk of a segment. Returns `None` when the check is finished.
-    async fn check_chunk(&self, partition: &Partition, mut scrub: Scrub) -> Option<(Scrub, u64)> {
-        let step = move || {
-            let result = scrub.advance(CHUNK_BYTES);
-            (scrub, result)
-        };
-        let (scrub, result) = self.context.io.disk_threads.run(step).await;
-        if partition.inspect_unless_hung(|log| scrub.is_current(log)) != Some(true) {
+    async fn check_chunk(self: &Arc<Self>, partition: &Arc<Partition>, scrub: Scrub) -> Option<(Scrub, u64)> {
+        let scrubber = self.clone();
+        let partition = partition.clone();
+        let check = move || scrubber.check_chunk_blocking(&partition, scrub);
+        self.context.io.disk_threads.run(check).await
+    }
+
+    fn check_chunk_blocking(&self, partition: &Partition, mut scrub: Scrub) -> Option<(Scrub, u64)> {
+        let result = scrub.advance(CHUNK_BYTES);
+        if partition.inspect_log(|log| scrub.is_current(log)) != Some(true) {
             return None;
         }
         match result {
@@ -141,7 +152,9 @@ impl Scrubber {
                 let name = partition.name();
                 let segment = scrub.base_offset();
                 tracing::warn!(partition = %name, %segment, "an index or producer snapshot is missing or corrupt; rebuilding it");
-                self.failures.run_on_log(partition, |log| log.repair_indexes(segment));
+                if let Some(Err(error)) = partition.rewrite_log(|log| log.repair_indexes(segment)) {
+                    self.failures.handle_maintenance_error(partition, &error);
+                }
             }
             Ok(ScrubStep::CorruptBatch(damage)) => self.record_damage(partition, damage),
             // Retention or topic deletion removed the file first.
@@ -171,8 +184,8 @@ impl Scrubber {
             let Some(partition) = self.table.identified(topic_id, number) else {
                 continue;
             };
-            self.repairer.seal(&partition, segment);
-            let mut scrub = partition.inspect_log(|log| Scrub::start(log, segment)).flatten();
+            self.repairer.seal(&partition, segment).await;
+            let mut scrub = self.start_scrub(&partition, segment).await;
             while let Some(next) = scrub {
                 scrub = self.check_chunk(&partition, next).await.map(|(next, _)| next);
             }
@@ -205,7 +218,7 @@ impl Scrubber {
             path: format!("{}, segment {}", partition.name(), damage.segment).into(),
             reason: damage.reason.clone(),
         };
-        match partition.with_log(|log| log.segments().is_region_valid(region)) {
+        match partition.read_log(|log| log.segments().is_region_valid(region)) {
             Some(true) => self.record_damage(partition, damage),
             // The log was truncated or the segment replaced in the meantime, so check the current segment separately.
             _ => self.corrupt_segments.add_suspect(partition, damage.segment),
@@ -225,6 +238,10 @@ impl Scrubber {
         );
         self.corrupt_segments.add_confirmed(key, damage);
     }
+}
+
+fn sealed_bytes(partition: &Partition) -> u64 {
+    partition.inspect(|log| log.segments().sealed_bytes()).unwrap_or(0)
 }
 
 /// The read rate of a scrub round.

@@ -54,7 +54,7 @@ impl TopicIdSyncer {
             let own: Vec<_> = own.cloned().collect();
             if !own.is_empty()
                 && let Some(_syncing) = self.syncing[&directory.id()].try_lock()
-                && directory.probe_latency()
+                && directory.is_responsive()
             {
                 self.sync_directory(directory, own);
             }
@@ -87,13 +87,13 @@ impl TopicIdSyncer {
     /// Syncs each file. If there are many files, the whole file system is synced first, which makes the individual syncs
     /// cheap.
     fn sync_files(&self, directory: &Directory, files: &[(Arc<Partition>, PathBuf)]) -> io::Result<()> {
-        let latency = directory.disk_guard().latency();
+        let health = directory.disk_guard().health();
         if files.len() > INDIVIDUAL_SYNCS_MAX {
-            latency.track_sync(|| self.context.io.disk.sync_file_system(directory.log_dir().path()))?;
+            health.track_sync(|| self.context.io.disk.sync_file_system(directory.log_dir().path()))?;
         }
         files.iter().try_for_each(|(_, path)| {
             let file = self.context.io.disk.open(path, OpenMode::ReadWrite);
-            match file.and_then(|file| latency.track_sync(|| file.sync_all())) {
+            match file.and_then(|file| health.track_sync(|| file.sync_all())) {
                 // An append has renamed the file, or the partition was deleted.
                 Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
                 result => result,

@@ -90,7 +90,7 @@ impl WritebackPacer {
             .partitions(Work::Writeback)
             .into_iter()
             .filter_map(|partition| {
-                let (id, bytes) = partition.dirty_bytes()?;
+                let (id, bytes) = partition.inspect_in_directory(|id, log| (id, log.status().dirty_bytes))?;
                 (id == directory.id()).then_some((bytes, partition))
             });
         let mut dirty: Vec<(u64, Arc<Partition>)> = dirty.collect();

@@ -103,7 +103,7 @@ impl DirectoryMoves {
         }
         // Compaction is suspended during a move. Copy the cleaner offset to the future log: after a restart it reveals
         // whether the replica was compacted in the meantime, and after the swap the cleaner resumes from it.
-        let cleaned_to = moving.replica.with_log(|log| log.cleaned_to()).flatten();
+        let cleaned_to = moving.replica.inspect(|log| log.status().cleaned_to).flatten();
         moving.copy.with_log(|log| log.set_cleaned_to(cleaned_to));
         match self.copy_chunk(moving) {
             Ok(true) => Step::Continue,
@@ -122,7 +122,7 @@ impl DirectoryMoves {
             last_fetched_epoch: at.last_epoch,
             ..ReadRequest::new(at.offset, CHUNK_BYTES, Isolation::Replica)
         };
-        let changed = match replica.read(request) {
+        let changed = match replica.read_blocking(request) {
             Ok(read) => {
                 if copy
                     .log_start_offset()
@@ -159,7 +159,7 @@ impl DirectoryMoves {
                 copy.follower_log(at).truncate_fully(start).map(Some)
             }
             Err(PartitionError::OffsetMovedToTieredStorage { .. }) => {
-                let state = replica.inspect_log(RemoteState::at_first_segment).ok_or(StepFailed)?;
+                let state = replica.read_log(RemoteState::at_first_segment).ok_or(StepFailed)?;
                 let state = state.map_err(|error| self.handle_error(replica, &error.into()))?;
                 copy.follower_log(at).restart_after_remote(&state).map(Some)
             }
@@ -169,7 +169,7 @@ impl DirectoryMoves {
         if changed == Some(true) {
             self.checkpointer.checkpoint_logs();
         }
-        if copy.with_log(|log| log.needs_flush()) == Some(true) {
+        if copy.inspect(|log| log.status().needs_flush) == Some(true) {
             self.flusher.flush_sealed(copy);
         }
         Ok(changed.is_some())
@@ -204,7 +204,7 @@ impl DirectoryMoves {
             return Ok(Step::TryLater);
         }
         if copy.owes_group_commit() {
-            // Flush now, because the swap would otherwise sync the whole future log while holding the partition lock.
+            // Flush now, because the swap would otherwise sync the whole future log while appends wait.
             self.flusher.flush(copy);
         }
         let was_replaced = replica.relocate_to(copy, &moving.replaced);
@@ -228,16 +228,16 @@ impl DirectoryMoves {
         if !directory.is_online() {
             // The destination failed before the swap became durable. The old log is kept for the next start.
             self.move_table.remove_exact(moving);
-            drop(replica.take_log());
+            replica.go_offline();
             self.failures.stop_fetching(replica);
             return;
         }
         replica.queue_flush_if_needed();
         let mut replaced = moving.replaced.lock();
-        let from = replaced.as_ref().map(PartitionLog::parent_dir);
+        let from = replaced.as_deref().map(PartitionLog::parent_dir);
         if let Some(old) = replaced.take() {
             let to = directory.log_dir().path().to_owned();
-            self.deleter.delete(old, &DeletionReason::Moved { to });
+            self.deleter.delete(*old, &DeletionReason::Moved { to });
         }
         drop(replaced);
         self.move_table.remove_exact(moving);
@@ -252,7 +252,7 @@ impl DirectoryMoves {
     }
 
     fn handle_error(&self, partition: &Partition, error: &PartitionError) -> StepFailed {
-        if matches!(error, PartitionError::Stalled) {
+        if matches!(error, PartitionError::SlowDisk) {
             // The destination disk is behind. The move continues when it has caught up.
             return StepFailed;
         }
@@ -275,7 +275,7 @@ fn apply_fetched(
     clock: &dyn Clock,
 ) -> Result<Option<bool>, PartitionError> {
     let log = copy.follower_log(fetched.position);
-    match copy.append_fetched(fetched, clock)? {
+    match copy.append_fetched_blocking(fetched, clock)? {
         FollowerStep::Append => Ok((!fetched.records.is_empty()).then_some(false)),
         FollowerStep::MarkGap => log.mark_gap().map(Some),
         FollowerStep::Retry => Ok(Some(false)),
@@ -288,7 +288,7 @@ fn bytes_of(read: &Read, replica: &Partition) -> Result<Vec<u8>, LogError> {
     let Some(region) = &read.region else {
         return Ok(Vec::new());
     };
-    let dir = replica.with_log(|log| log.dir().to_owned());
+    let dir = replica.inspect(|log| log.dir().to_owned());
     region.read(&dir.unwrap_or_default())
 }
 

@@ -198,7 +198,7 @@ impl DirectoryMoves {
 
     /// Creates a future log and starts filling it.
     fn begin_move(&self, replica: Arc<Partition>, directory: &Directory) -> Result<(), LogError> {
-        if replica.inspect_log(PartitionLog::has_dir) == Some(false) {
+        if replica.inspect(|log| log.status().has_dir) == Some(false) {
             // After a crash, the source directory of an interrupted move must exist.
             replica.with_log(PartitionLog::create_dir).transpose()?;
             self.flusher.flush(&replica);
@@ -223,7 +223,7 @@ impl DirectoryMoves {
     pub fn moving_replicas(&self) -> Vec<MovingReplica> {
         let running = self.move_table.all();
         let describe = |moving: Arc<Move>| {
-            let (size_bytes, _) = moving.copy.wait_for_size_and_lag().ok()??;
+            let (size_bytes, _) = moving.copy.size_and_lag()?;
             let lag = moving.replica.log_end_offset()? - moving.copy.log_end_offset()?;
             Some(MovingReplica {
                 name: moving.replica.name().clone(),

@@ -4,16 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use klamm_config::SchemaValidation;
-use klamm_io::DiskThreads;
 use klamm_log::{
-    AppendInfo, AppendOrigin, BatchValidator, LeaderAppend, LogError, PartitionLog, PerBatch, VerificationGuard,
+    AppendInfo, AppendOrigin, AppendSize, BatchValidator, LeaderAppend, LogError, PerBatch, VerificationGuard,
 };
 use klamm_records::validate::CheckedBatch;
-use klamm_types::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
+use klamm_types::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 
-use super::{Partition, PartitionError, State, StateGuard, check_not_stalled};
+use super::{AppendTurn, Partition, PartitionError, PendingWrite, ReadFrom, State};
 use crate::disk_guard::Writer;
-use crate::waiting::{Event, Events};
 
 /// The options of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +30,8 @@ pub struct Submission<'a> {
     pub checked: Option<klamm_log::Result<CheckedBatch>>,
     /// The guard from [`Partition::start_verification`], once the transaction coordinator has verified the partition.
     pub verification: Option<VerificationGuard>,
+    /// The offset at which the log must end, if this is the first batch of an append that depends on earlier queued appends.
+    pub expected_offset: Option<Offset>,
 }
 
 /// The result of an append.
@@ -45,7 +45,7 @@ pub struct AppendResult {
     pub throttle_ms: u32,
     /// Whether the records are committed already.
     pub is_committed: bool,
-    /// Whether the records are on the local disk, to the extent that `flush.messages` requires.
+    /// Whether a leader with a lease may acknowledge the records with acks=1. See [`Partition::flush_of`].
     pub is_flushed: bool,
 }
 
@@ -61,6 +61,16 @@ pub enum Commit {
     Lost(ErrorCode),
 }
 
+/// Whether this broker may have been replaced as a leader without knowing it (decision 37).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lease {
+    Valid,
+    /// The broker has asked the controller to elect other in-sync replicas.
+    Relinquished,
+    /// The broker has been out of contact, so the controller may have elected any replica.
+    Expired,
+}
+
 impl<'a> From<&'a mut [u8]> for Submission<'a> {
     fn from(bytes: &'a mut [u8]) -> Self {
         Self {
@@ -74,17 +84,12 @@ impl Partition {
     /// Returns whether the records up to `last_offset`, appended in `leader_epoch`, are committed. The epoch may have
     /// increased since, provided that this broker remained the leader.
     pub fn commit_of(&self, last_offset: Offset, leader_epoch: LeaderEpoch) -> Commit {
-        let Ok(state) = self.state.lock_unless_hung() else {
-            return Commit::Lost(ErrorCode::KAFKA_STORAGE_ERROR);
+        let state = self.state.lock();
+        let leader = match state.check_led_since(leader_epoch) {
+            Ok(leader) => leader,
+            Err(error) => return Commit::lost(&error),
         };
-        let leader = match state.role.leader() {
-            Ok(leader) if leader.has_led_since(leader_epoch) => leader,
-            _ => return Commit::Lost(ErrorCode::NOT_LEADER_OR_FOLLOWER),
-        };
-        let Ok(log) = state.log() else {
-            return Commit::Lost(ErrorCode::KAFKA_STORAGE_ERROR);
-        };
-        if log.high_watermark() <= last_offset {
+        if state.log.as_ref().is_none_or(|log| log.high_watermark() <= last_offset) {
             Commit::Waiting
         } else if leader.maximal_in_sync_count() >= state.in_sync_min(leader) {
             Commit::Done
@@ -94,22 +99,14 @@ impl Partition {
         }
     }
 
-    /// Like [`Self::commit_of`], for a write that only has to reach the local disk.
-    pub fn flush_of(&self, last_offset: Offset, leader_epoch: LeaderEpoch) -> Commit {
-        let Ok(state) = self.state.lock_unless_hung() else {
-            return Commit::Lost(ErrorCode::KAFKA_STORAGE_ERROR);
-        };
-        if !state
-            .role
-            .leader()
-            .is_ok_and(|leader| leader.has_led_since(leader_epoch))
-        {
-            return Commit::Lost(ErrorCode::NOT_LEADER_OR_FOLLOWER);
-        }
-        match state.log() {
-            Ok(log) if log.acknowledgeable_end() > last_offset => Commit::Done,
+    /// Like [`Self::commit_of`], for a write that only has to reach the local disk. If this broker may have been replaced,
+    /// because it has no lease or has reported its disk as hung, the write must also reach every possible successor.
+    pub fn flush_of(&self, last_offset: Offset, leader_epoch: LeaderEpoch, lease: Lease) -> Commit {
+        let state = self.state.lock();
+        match state.check_led_since(leader_epoch) {
+            Ok(_) if state.may_acknowledge(last_offset, lease) => Commit::Done,
             Ok(_) => Commit::Waiting,
-            Err(_) => Commit::Lost(ErrorCode::KAFKA_STORAGE_ERROR),
+            Err(error) => Commit::lost(&error),
         }
     }
 
@@ -117,11 +114,8 @@ impl Partition {
     /// flight can use it to check them all with one call.
     pub fn high_watermark_under(&self, leader_epoch: LeaderEpoch) -> Result<Offset, PartitionError> {
         let state = self.state.lock();
-        if state.role.leader()?.has_led_since(leader_epoch) {
-            Ok(state.log()?.high_watermark())
-        } else {
-            Err(PartitionError::NotLeader)
-        }
+        state.check_led_since(leader_epoch)?;
+        Ok(state.log()?.high_watermark())
     }
 
     /// Returns the maximum batch size, `max.message.bytes`.
@@ -130,23 +124,12 @@ impl Partition {
         Ok(state.log()?.config().rules.batch_bytes_max)
     }
 
-    /// Appends the record batch in `records`, patching offsets and epoch in place.
-    ///
-    /// The append is one positional write to the page cache. After it returns, the caller waits for the other replicas, and
-    /// for a sync if `flush.messages` requires one.
-    pub fn append(&self, records: &mut [u8], append: Append) -> Result<AppendResult, PartitionError> {
-        self.append_one(records.into(), append)
-    }
-
-    /// Like [`Self::append`], for a batch that may already be validated or verified.
-    pub fn append_one(&self, batch: Submission<'_>, append: Append) -> Result<AppendResult, PartitionError> {
-        let mut appended = self.append_with_sync(&mut [batch], append)?;
-        appended.pop().expect("appending one batch must return one result")
-    }
-
     /// Returns the partition's batch validator, for callers that validate before appending.
     pub fn batch_check(&self) -> Result<Arc<BatchValidator>, PartitionError> {
-        Ok(self.state.lock_unless_hung()?.log()?.batch_validator())
+        let mut state = self.state.lock();
+        let validator = state.batch_validator(&self.name);
+        state.skip_tracking();
+        validator
     }
 
     /// Returns whether the topic validates produced records against the schema registry.
@@ -156,168 +139,179 @@ impl Partition {
 
     /// Like [`Self::batch_check`], but also returns the settings for schema validation, and fails on a follower.
     pub fn schema_check(&self) -> Result<(Arc<BatchValidator>, Option<SchemaValidation>), PartitionError> {
-        let state = self.state.lock_for_request(LeaderEpoch::NONE)?;
-        Ok((state.log()?.batch_validator(), state.config.schema_validation))
+        let mut state = self.state.lock();
+        state.check_role(ReadFrom::Leader, LeaderEpoch::NONE)?;
+        Ok((state.batch_validator(&self.name)?, state.config.schema_validation))
     }
 
-    /// Starts verifying a transactional write. Returns the guard to pass with the records once the transaction
+    /// Starts verifying a transactional write. The result is the guard to pass with the records once the transaction
     /// coordinator has confirmed the partition, or `None` if the partition already has records of the transaction.
     pub fn start_verification(
-        &self,
+        self: &Arc<Self>,
         (id, epoch, sequence): (ProducerId, ProducerEpoch, Sequence),
         raises_epochs: bool,
-    ) -> Result<Option<VerificationGuard>, PartitionError> {
-        let mut state = self.state.lock_for_request(LeaderEpoch::NONE)?;
-        Ok(state.log_mut()?.start_verification(id, sequence, epoch, raises_epochs))
+    ) -> PendingWrite<Option<VerificationGuard>> {
+        PendingWrite::in_memory(self, move |_, mut state| {
+            state.check_role(ReadFrom::Leader, LeaderEpoch::NONE)?;
+            state.change_idle_log(|log| log.start_verification(id, sequence, epoch, raises_epochs))
+        })
     }
 
-    /// Like [`Self::append`], for batches that arrived together. They share one write unless the segment rolls between
-    /// them. Each has its own result, and none is committed before all are written.
+    /// Completes once the writes that are running or queued have finished.
+    pub fn wait_for_writes(self: &Arc<Self>) -> PendingWrite<()> {
+        PendingWrite::in_memory(self, |_, _| Ok(()))
+    }
+
+    /// Appends batches in order, after the partition's earlier writes. They share one write unless the segment rolls between
+    /// them. Each has its own result, and none is committed before all are written. A write that runs on this thread patches
+    /// the batches in place, and a queued one copies them.
+    ///
+    /// The records are then in the page cache. The caller waits for the other replicas, and for a sync if `flush.messages`
+    /// requires one.
     ///
     /// # Errors
     /// Fails if no batch can be appended, for example because of the role, the ISR size or an offline log.
-    pub fn append_all(
-        &self,
-        mut batches: Vec<Submission<'_>>,
-        append: Append,
-    ) -> Result<Vec<Result<AppendResult, PartitionError>>, PartitionError> {
-        self.append_with_sync(&mut batches, append).map(AppendResults::into_vec)
+    pub fn append(self: &Arc<Self>, batches: &mut [Submission<'_>], append: Append) -> PendingWrite<AppendResults> {
+        self.submit(batches, append)
+            .unwrap_or_else(|error| PendingWrite::done(Err(error)))
     }
 
-    fn append_with_sync(
+    fn submit(
+        self: &Arc<Self>,
+        batches: &mut [Submission<'_>],
+        append: Append,
+    ) -> Result<PendingWrite<AppendResults>, PartitionError> {
+        let size = self.validate(batches, append)?;
+        let state = self.state.lock();
+        state.check_append(append)?;
+        let epoch = state.role.epoch();
+        if let Some(turn) = AppendTurn::try_take(self, state, &size) {
+            return Ok(PendingWrite::done(self.write_batches(turn, batches, append)));
+        }
+        if batches.iter().all(|batch| matches!(batch.checked, Some(Err(_)))) {
+            let errors = batches.iter_mut().filter_map(|batch| batch.checked.take()?.err());
+            return Ok(PendingWrite::done(Ok(errors.map(|error| Err(error.into())).collect())));
+        }
+        let copy = |batch: &mut Submission<'_>| {
+            let bytes = batch.bytes.to_vec();
+            (bytes, batch.checked.take(), batch.verification, batch.expected_offset)
+        };
+        let mut copies: Vec<_> = batches.iter_mut().map(copy).collect();
+        Ok(PendingWrite::queue(self, Some(epoch), move |partition| {
+            let batches = copies
+                .iter_mut()
+                .map(|(bytes, checked, verification, expected_offset)| Submission {
+                    bytes,
+                    checked: checked.take(),
+                    verification: *verification,
+                    expected_offset: *expected_offset,
+                });
+            partition.append_blocking(&mut batches.collect::<Vec<_>>(), append, Some(epoch))
+        }))
+    }
+
+    /// Like [`Self::append`], but ignores the queue and blocks, so it is only for writer threads. Fails if `submitted_in` is a
+    /// leader epoch since which another broker may have led.
+    pub fn append_blocking(
         &self,
+        batches: &mut [Submission<'_>],
+        append: Append,
+        submitted_in: Option<LeaderEpoch>,
+    ) -> Result<AppendResults, PartitionError> {
+        let turn = AppendTurn::wait(self, &self.validate(batches, append)?);
+        turn.state.check_append(append)?;
+        if let Some(epoch) = submitted_in {
+            turn.state.check_led_since(epoch)?;
+        }
+        self.write_batches(turn, batches, append)
+    }
+
+    /// Validates the batches that have no result yet, without the lock, and returns the size of the valid ones.
+    fn validate(&self, batches: &mut [Submission<'_>], append: Append) -> Result<AppendSize, PartitionError> {
+        if batches.iter().any(|batch| batch.checked.is_none()) {
+            self.state.lock().check_append(append)?;
+            let validator = self.batch_check()?;
+            for batch in batches.iter_mut().filter(|batch| batch.checked.is_none()) {
+                batch.checked = Some(validator.check(batch.bytes, append.origin));
+            }
+        }
+        let valid = batches.iter().filter_map(|batch| batch.checked.as_ref()?.as_ref().ok());
+        Ok(valid.map(|checked| *checked.header()).collect())
+    }
+
+    fn write_batches(
+        &self,
+        turn: AppendTurn<'_>,
         batches: &mut [Submission<'_>],
         append: Append,
     ) -> Result<AppendResults, PartitionError> {
-        // Coordinators and marker writers cannot postpone a write if `growth_may_sync` failed to predict its sync.
-        let results = DiskThreads::allow_inline_sync(|| self.append_batches(batches, append, true))?;
-        Ok(results.expect("an append that may sync is never postponed"))
-    }
-
-    /// Like [`Self::append_all`], for a request thread. If a segment roll may need a sync, appends no batch and returns
-    /// `None`. A disk thread must then pass the batches to [`Self::sync_and_append`] in order.
-    pub fn try_append_all(
-        &self,
-        batches: &mut [Submission<'_>],
-        append: Append,
-    ) -> Result<Option<AppendResults>, PartitionError> {
-        self.append_batches(batches, append, false)
-    }
-
-    /// Appends a batch that [`Self::try_append_all`] postponed, after running the syncs for its roll without the
-    /// partition lock. Blocks, so it is only for disk threads.
-    pub fn sync_and_append(&self, batch: Submission<'_>, append: Append) -> Result<AppendResult, PartitionError> {
-        let _files = self.disk_work.hold_files();
-        let headers = batch.checked.iter().flatten().map(|checked| *checked.header());
-        self.sync_for_roll(|log| log.append_may_sync(headers))?;
-        self.append_one(batch, append)
-    }
-
-    /// Returns whether appending `count` batches of at most `bytes` together, with the timestamp `now`, may need a sync.
-    pub fn growth_may_sync(&self, count: usize, bytes: usize, now: Timestamp) -> bool {
-        self.inspect_unless_hung(|log| log.growth_may_sync(count, bytes, now)) == Some(true)
-    }
-
-    /// Runs the syncs that [`Self::growth_may_sync`] predicts, without the partition lock. Blocks, so it is only for disk
-    /// threads.
-    pub fn sync_for_growth(&self, count: usize, bytes: usize, now: Timestamp) {
-        let _files = self.disk_work.hold_files();
-        if let Err(error) = self.sync_for_roll(|log| log.growth_may_sync(count, bytes, now)) {
-            self.report(error);
+        if turn.state.config.is_read_only() {
+            return super::mirror::skip_markers(&turn.state, batches);
         }
-    }
-
-    /// Runs the syncs of the next segment roll if `is_needed`. The caller must hold the partition's files.
-    fn sync_for_roll(&self, is_needed: impl FnOnce(&PartitionLog) -> bool) -> Result<(), LogError> {
-        let plan = self.with_log(|log| is_needed(log).then(|| log.start_roll_flush()));
-        if let Some(plan) = plan.flatten().transpose()? {
-            let outcome = self.disk().latency().track_sync(|| plan.run());
-            self.with_log(|log| log.finish_flush(&plan, outcome)).transpose()?;
+        let end = turn.state.log()?.log_end_offset();
+        if let Some(expected) = batches
+            .first()
+            .and_then(|batch| batch.expected_offset)
+            .filter(|offset| *offset != end)
+        {
+            return Err(PartitionError::UnexpectedLogEnd(expected));
         }
-        Ok(())
-    }
-
-    /// Locks the state if the role, the ISR and the disk allow an append.
-    fn lock_to_append(&self, append: Append) -> Result<StateGuard<'_>, PartitionError> {
-        let state = self.state.lock_for_request(LeaderEpoch::NONE)?;
-        if state.config.is_read_only() {
-            return Err(PartitionError::ReadOnlyMirror);
-        }
-        if append.needs_in_sync_min {
-            state.check_in_sync()?;
-        }
-        check_not_stalled(&state.disk)?;
-        Ok(state)
-    }
-
-    fn append_batches(
-        &self,
-        batches: &mut [Submission<'_>],
-        append: Append,
-        may_sync: bool,
-    ) -> Result<Option<AppendResults>, PartitionError> {
-        let mut state = match self.lock_to_append(append) {
-            Err(PartitionError::ReadOnlyMirror) if append.origin == AppendOrigin::Coordinator => {
-                return super::mirror::skip_markers(self, batches).map(Some);
-            }
-            locked => locked?,
-        };
         let writer = match append.origin {
             AppendOrigin::Client => Writer::Producer,
             AppendOrigin::Coordinator | AppendOrigin::Replication | AppendOrigin::RaftLeader => Writer::Node,
         };
+        let leader_epoch = turn.state.role.epoch();
+        let leader_append = LeaderAppend {
+            leader_epoch,
+            origin: append.origin,
+            verification: None,
+            transaction_version: append.transaction_version,
+        };
         let bytes = batches.iter().map(|batch| batch.bytes.len()).sum();
-        let throttle_ms = state.disk.admit(bytes, writer).ok_or(PartitionError::DiskFull)?;
-        let throttle_ms = throttle_ms.max(state.disk.backlog().throttle_ms());
-        if batches.iter().any(|batch| batch.checked.is_none()) {
-            // Validate without holding the lock. The role may change, or the disk may stall, in the meantime.
-            let validator = state.log()?.batch_validator();
-            drop(state);
-            for batch in batches.iter_mut().filter(|batch| batch.checked.is_none()) {
-                batch.checked = Some(validator.check(batch.bytes, append.origin));
-            }
-            state = self.lock_to_append(append)?;
-        }
-        let valid = batches.iter().filter_map(|batch| batch.checked.as_ref()?.as_ref().ok());
-        if !may_sync && state.log()?.append_may_sync(valid.map(|checked| *checked.header())) {
-            return Ok(None);
-        }
-        let leader_append = state.leader_append(append);
-        let State { log, disk, .. } = &mut *state;
-        let log = log.as_mut().ok_or(PartitionError::Offline)?;
         let checked = batches.iter_mut().map(|batch| {
-            let checked = batch.checked.take().expect("every batch was validated above");
+            let checked = batch
+                .checked
+                .take()
+                .expect("every batch must be validated before its write");
             (&mut *batch.bytes, checked, batch.verification)
         });
-        let infos = disk.latency().measure(|| log.append_checked(checked, leader_append));
-        if infos
-            .iter()
-            .flat_map(|info| info.as_ref().err())
-            .any(LogError::is_out_of_space)
-        {
-            disk.record_out_of_space();
-        }
-        // Signal no events if nothing was appended or if a required sync failed.
-        let events = infos.iter().any(Result::is_ok).then(|| state.events_after_append());
+        let (state, infos, throttle_ms) =
+            turn.write(bytes, writer, |log| log.append_checked(checked, leader_append))?;
         for (info, batch) in infos.iter().zip(batches.iter()) {
-            if let (Ok(info), AppendOrigin::Client) = (info, append.origin) {
-                self.traffic.count_produced(info, batch.bytes.len());
+            match info {
+                Ok(info) if append.origin == AppendOrigin::Client => {
+                    self.traffic.count_produced(info, batch.bytes.len())
+                }
+                Err(error) if error.is_out_of_space() => state.disk.record_out_of_space(),
+                Ok(_) | Err(_) => {}
             }
         }
-        let appended = infos
-            .into_iter()
-            .map(|info| state.append_result(info?, throttle_ms))
-            .collect();
-        self.disk_work.queue(self, &state);
-        drop(state);
-        if let Some(events) = events {
-            self.waiting.wake(events);
-        }
-        Ok(Some(appended))
+        let to_result = |info: Result<AppendInfo, LogError>| Ok(state.append_result(info?, leader_epoch, throttle_ms));
+        Ok(infos.into_iter().map(to_result).collect())
+    }
+}
+
+impl Commit {
+    fn lost(error: &PartitionError) -> Self {
+        Self::Lost(match error {
+            PartitionError::Offline => ErrorCode::KAFKA_STORAGE_ERROR,
+            _ => ErrorCode::NOT_LEADER_OR_FOLLOWER,
+        })
     }
 }
 
 impl State {
+    /// Fails unless the role, the mirror state and the ISR allow an append. A read-only mirror receives markers, but skips them.
+    fn check_append(&self, append: Append) -> Result<(), PartitionError> {
+        self.check_role(ReadFrom::Leader, LeaderEpoch::NONE)?;
+        match (self.config.is_read_only(), append.origin) {
+            (true, AppendOrigin::Coordinator) => Ok(()),
+            (true, _) => Err(PartitionError::ReadOnlyMirror),
+            (false, _) if append.needs_in_sync_min => self.check_in_sync(),
+            (false, _) => Ok(()),
+        }
+    }
+
     pub(super) fn check_in_sync(&self) -> Result<(), PartitionError> {
         let leader = self.role.leader()?;
         let in_sync = leader.in_sync_count();
@@ -329,33 +323,35 @@ impl State {
         }
     }
 
-    /// Advances the high watermark if the leader does not have to wait for followers or a sync, and returns the events that
-    /// the append caused.
-    pub(super) fn events_after_append(&mut self) -> Events {
-        if self.advance_high_watermark() {
-            Events::of(&[Event::End, Event::HighWatermark])
-        } else {
-            Event::End.into()
-        }
+    /// Returns whether a leader may acknowledge the records up to `last_offset` with acks=1.
+    fn may_acknowledge(&self, last_offset: Offset, lease: Lease) -> bool {
+        let (Ok(leader), Some(log)) = (self.role.leader(), &self.log) else {
+            return false;
+        };
+        let end = log.status().acknowledgeable_end;
+        let safe_end = match lease {
+            Lease::Valid if !self.disk.is_suspended() => Some(end),
+            // No follower can confirm the leadership, and a replica outside the ISR may have been elected.
+            Lease::Expired if leader.in_sync_count() == 1 && leader.replicas_count() > 1 => None,
+            // Unlike the high watermark, the followers' end offset also advances while the ISR is below its minimum size.
+            Lease::Valid | Lease::Relinquished | Lease::Expired => leader.high_watermark(end),
+        };
+        safe_end > Some(last_offset)
     }
 
-    fn leader_append(&self, append: Append) -> LeaderAppend {
-        LeaderAppend {
-            leader_epoch: self.role.epoch(),
-            origin: append.origin,
-            verification: None,
-            transaction_version: append.transaction_version,
-        }
-    }
-
-    pub(super) fn append_result(&self, info: AppendInfo, throttle_ms: u32) -> Result<AppendResult, PartitionError> {
-        let log = self.log()?;
-        Ok(AppendResult {
+    /// The role may have changed during the write, which `leader_epoch` identifies.
+    pub(super) fn append_result(&self, info: AppendInfo, leader_epoch: LeaderEpoch, throttle_ms: u32) -> AppendResult {
+        let is_leader = self.check_led_since(leader_epoch).is_ok();
+        AppendResult {
             throttle_ms,
-            is_committed: log.high_watermark() > info.last_offset,
-            is_flushed: log.acknowledgeable_end() > info.last_offset,
-            leader_epoch: self.role.epoch(),
+            is_committed: is_leader
+                && self
+                    .log
+                    .as_ref()
+                    .is_some_and(|log| log.high_watermark() > info.last_offset),
+            is_flushed: is_leader && self.may_acknowledge(info.last_offset, Lease::Valid),
+            leader_epoch,
             info,
-        })
+        }
     }
 }

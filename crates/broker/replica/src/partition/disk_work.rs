@@ -1,8 +1,7 @@
-//! A partition's disk work outside its state lock: flushes, group commits and other file operations.
+//! A partition's disk work that runs concurrently with its appends: flushes, group commits and other file operations.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use klamm_log::PartitionLog;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::{Partition, State};
@@ -10,7 +9,8 @@ use super::{Partition, State};
 /// Serializes a partition's file operations, and lists the partition at most once for a flush and once for a group commit.
 #[derive(Debug, Default)]
 pub(crate) struct PartitionDiskWork {
-    /// Held during file operations that run outside the state lock, and while the log is replaced by a future log.
+    /// Held during file operations that run without the log, and while the log is replaced by a future log. Lock it before
+    /// waiting for the log.
     files: Mutex<()>,
     is_flush_queued: AtomicBool,
     is_group_commit_queued: AtomicBool,
@@ -30,11 +30,8 @@ impl PartitionDiskWork {
     /// Queues the flush and the group commit that `state` needs.
     pub(super) fn queue(&self, partition: &Partition, state: &State) {
         // Coordinators append without the replica manager, so the flush task detects their disk failures.
-        let has_error = |log: &PartitionLog| log.health().is_failed() || state.reported.is_some();
-        let needs_flush = state
-            .log
-            .as_ref()
-            .is_some_and(|log| log.needs_flush() || has_error(log));
+        let Some(log) = &state.log else { return };
+        let needs_flush = log.status().needs_flush || log.status().is_failed || state.reported.is_some();
         if needs_flush && self.mark_flush_queued() {
             partition
                 .flush_queue
@@ -42,8 +39,7 @@ impl PartitionDiskWork {
                 .push(partition.topic_id, partition.name.partition);
         }
         // Only leaders are queued for a group commit. A follower syncs before its next fetch.
-        let owes_group_commit =
-            state.role.is_leader() && state.log.as_ref().is_some_and(PartitionLog::needs_group_commit);
+        let owes_group_commit = state.role.is_leader() && log.needs_group_commit();
         if owes_group_commit && !self.is_group_commit_queued.swap(true, Ordering::Relaxed) {
             state
                 .disk

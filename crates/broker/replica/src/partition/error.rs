@@ -30,9 +30,12 @@ pub enum PartitionError {
         "the disk is full except for its reserve (klamm.disk.reserve); delete records or reduce retention to free space"
     )]
     DiskFull,
-    /// Nothing was appended or read. The disk's write latency must recover first.
+    /// A background task, which retries by itself, must wait for the disk. A client never receives this error.
     #[error("the disk is too slow")]
-    Stalled,
+    SlowDisk,
+    /// Nothing was appended, because an earlier batch of the same writer is missing or another writer has appended.
+    #[error("the log does not end at the expected offset {0}")]
+    UnexpectedLogEnd(Offset),
     /// The append was rejected because the ISR is smaller than `min.insync.replicas`.
     #[error("the number of in-sync replicas, {in_sync}, is below min.insync.replicas {required}")]
     NotEnoughReplicas { in_sync: usize, required: usize },

@@ -1,18 +1,20 @@
-//! The follower's log operations: reporting the fetch position, appending fetched records, and truncating on
-//! divergence.
+//! The follower's side of a fetch: reporting the position, and appending the records unless the logs diverge.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_io::{Clock, Monotonic};
 use klamm_log::{
-    CompactionGaps, EpochEndOffset, LogConfig, LogStartReason, PartitionLog, RemoteState, TruncationReason,
+    AppendSize, CompactionGaps, EpochEndOffset, LogConfig, LogSnapshot, LogStartReason, PartitionLog, TruncationReason,
 };
 use klamm_records::Batches;
 use klamm_types::{LeaderEpoch, NodeId, Offset};
 
+use super::follower_log::FollowerLog;
 use super::{
-    FetchResult, FetcherKind, Follower, FollowerStep, Partition, PartitionError, Role, State, check_not_stalled,
+    AppendTurn, FetchResult, FetcherKind, Follower, FollowerStep, Partition, PartitionError, PendingWrite, Role, State,
+    StateGuard,
 };
 use crate::disk_guard::Writer;
 use crate::waiting::{Event, Events};
@@ -36,8 +38,10 @@ pub(crate) struct NextFetch {
     pub(crate) fetcher: FetcherKind,
     /// Whether the fetch must wait, because it could add a log with compaction gaps to the ISR.
     pub(crate) awaits_reconciliation: bool,
-    /// Whether the replica is under an offline alias, or may be because it has missed a metadata change.
+    /// Whether the replica is under an offline alias.
     pub(crate) is_suspended: bool,
+    /// Whether the fetch must wait, because a running truncation may remove records that it would acknowledge.
+    pub(crate) awaits_truncation: bool,
 }
 
 /// The data for one partition in a fetch response, if the partition has no error.
@@ -92,14 +96,16 @@ impl Partition {
     pub(crate) fn next_fetch(&self, leader: NodeId, caller: FetcherKind, is_throttled: bool) -> Option<NextFetch> {
         let mut state = self.state.lock();
         let position = fetch_position(&state, leader)?;
-        let has_gaps = state.log.as_ref().and_then(CompactionGaps::of).is_some();
+        let has_gaps = state.log.as_ref().is_some_and(|log| log.status().has_compaction_gaps);
+        let awaits_truncation = state.slot.is_rewriting() && super::PendingTruncation::exists_for(self);
         let Role::Follower(follower) = &mut state.role else {
             return None;
         };
         Some(NextFetch {
             position,
             fetcher: follower.choose_fetcher(caller, is_throttled, position.offset),
-            is_suspended: follower.is_suspended || self.is_outdated(),
+            is_suspended: follower.is_suspended,
+            awaits_truncation,
             awaits_reconciliation: has_gaps && follower.could_join_isr_at(position.offset),
         })
     }
@@ -118,7 +124,10 @@ impl Partition {
     /// configuration has changed since then.
     pub(crate) fn record_caught_up(&self, epoch: LeaderEpoch, time: Monotonic, config: &LogConfig) {
         let mut state = self.state.lock();
-        if state.log.as_ref().is_some_and(|log| std::ptr::eq(log.config(), config))
+        if state
+            .log
+            .as_ref()
+            .is_some_and(|log| std::ptr::eq(&**log.config(), config))
             && let Role::Follower(follower) = &mut state.role
             && follower.epoch() == epoch
         {
@@ -135,78 +144,92 @@ impl Partition {
     }
 
     /// Appends the records of a fetch response, unless the log must be truncated first. The caller performs the
-    /// returned step on a disk thread if it modifies files.
+    /// resulting step on a disk thread if it modifies files.
     pub(crate) fn append_fetched(
+        self: &Arc<Self>,
+        fetched: &FetchedRecords<'_>,
+        clock: &Arc<dyn Clock>,
+    ) -> PendingWrite<FollowerStep> {
+        let size = fetched.size();
+        let state = self.state.lock();
+        if fetched.records.is_empty() && !state.has_writes() {
+            return PendingWrite::done(self.apply_offsets(state, fetched, &**clock));
+        }
+        if let Some(turn) = AppendTurn::try_take(self, state, &size) {
+            return PendingWrite::done(self.write_fetched(turn, fetched, &**clock));
+        }
+        let records = fetched.records.to_vec();
+        let offsets = FetchedRecords {
+            records: &[],
+            ..*fetched
+        };
+        let clock = clock.clone();
+        PendingWrite::queue(self, None, move |partition| {
+            let records = records.as_slice();
+            partition.append_fetched_blocking(&FetchedRecords { records, ..offsets }, &*clock)
+        })
+    }
+
+    /// Like [`Self::append_fetched`], but ignores the queue and blocks, so it is only for disk threads and writer threads.
+    pub(crate) fn append_fetched_blocking(
         &self,
         fetched: &FetchedRecords<'_>,
         clock: &dyn Clock,
     ) -> Result<FollowerStep, PartitionError> {
-        let mut state = self.state.lock();
-        let State { log, role, disk, .. } = &mut *state;
-        let log = log.as_mut().ok_or(PartitionError::Offline)?;
-        let Role::Follower(follower) = role else {
-            return Ok(FollowerStep::Retry);
+        if fetched.records.is_empty() {
+            self.apply_offsets(self.wait_for_log(), fetched, clock)
+        } else {
+            self.write_fetched(AppendTurn::wait(self, &fetched.size()), fetched, clock)
+        }
+    }
+
+    /// Applies a response without records, which needs no disk.
+    fn apply_offsets(
+        &self,
+        mut state: StateGuard<'_>,
+        fetched: &FetchedRecords<'_>,
+        clock: &dyn Clock,
+    ) -> Result<FollowerStep, PartitionError> {
+        let offsets = match fetched.decide(&mut state, self.node_id, clock)? {
+            Ok(offsets) => offsets,
+            Err(step) => return Ok(step),
         };
-        // The source of a future log is not compacted during the move.
-        let tracks_gaps = follower.leader() != Some(self.node_id) && CompactionGaps::can_affect(log);
-        if let Some(suspect) = log.suspect_range() {
-            let is_current =
-                fetched.position.leader_epoch == follower.epoch() && fetched.position.offset == suspect.start;
-            return Ok(if is_current {
-                resolve_suspect_range(log, suspect, fetched, tracks_gaps)
-            } else {
-                FollowerStep::Retry
-            });
-        }
-        let response = FetchResult {
-            request_epoch: fetched.position.leader_epoch,
-            request_offset: fetched.position.offset,
-            diverging: fetched.diverging,
-            high_watermark: fetched.high_watermark,
-        };
-        let step = follower.fetched(response, log.log_end_offset(), |epoch| log.end_offset_for_epoch(epoch));
-        if step != FollowerStep::Append {
-            return Ok(step);
-        }
-        if log.ends_inside_first_batch(fetched.records, fetched.log_start) {
-            return Ok(FollowerStep::AppendAroundStart);
-        }
-        let has_gap = tracks_gaps && CompactionGaps::are_in(fetched.records, log.log_end_offset());
-        if has_gap && !follower.are_gaps_harmless(clock.monotonic()) && !CompactionGaps::add(log) {
-            return Ok(FollowerStep::MarkGap);
-        }
-        let before = (log.log_end_offset(), log.high_watermark(), log.log_start_offset());
-        if !fetched.records.is_empty() {
-            check_not_stalled(disk)?;
-            if disk.backlog().is_full() {
-                return Err(PartitionError::Stalled);
-            }
-            disk.admit(fetched.records.len(), Writer::Node)
-                .ok_or(PartitionError::DiskFull)?;
-            disk.latency()
-                .measure(|| log.append_as_follower(fetched.records, fetched.position.leader_epoch))?;
-        }
-        take_high_watermark(follower, log);
-        if fetched.log_start > log.log_start_offset() {
-            let reason = LogStartReason::LeaderStart(fetched.log_start);
-            log.increment_log_start_offset(fetched.log_start.min(log.high_watermark()), reason)?;
-        }
-        let after = (log.log_end_offset(), log.high_watermark(), log.log_start_offset());
-        self.traffic.count_replicated_in(fetched.records.len());
+        let before = *state.log()?.status();
+        state.change_idle_log(|log| offsets.apply(log))??;
+        let after = *state.log()?.status();
         self.disk_work.queue(self, &state);
         drop(state);
-        if before.2 != after.2 {
+        let has_start_moved = before.log_start_offset != after.log_start_offset;
+        if has_start_moved {
             self.flush_queue.request_log_start_checkpoint();
         }
-        for (event, has_moved) in [
-            (Event::End, before.0 != after.0),
-            (Event::HighWatermark, before.1 != after.1),
-            (Event::Start, before.2 != after.2),
-        ] {
-            if has_moved {
-                self.waiting.wake(event);
-            }
+        let events = Events::NONE.with_if(before.high_watermark != after.high_watermark, Event::HighWatermark);
+        self.waiting.wake(events.with_if(has_start_moved, Event::Start));
+        Ok(FollowerStep::Append)
+    }
+
+    fn write_fetched(
+        &self,
+        mut turn: AppendTurn<'_>,
+        fetched: &FetchedRecords<'_>,
+        clock: &dyn Clock,
+    ) -> Result<FollowerStep, PartitionError> {
+        let offsets = match fetched.decide(&mut turn.state, self.node_id, clock)? {
+            Ok(offsets) => offsets,
+            Err(step) => return Ok(step),
+        };
+        if turn.state.disk.backlog().is_full() {
+            return Err(PartitionError::SlowDisk);
         }
+        let append = |log: &mut PartitionLog| {
+            log.append_as_follower(fetched.records, fetched.position.leader_epoch)?;
+            offsets.apply(log)
+        };
+        let (mut state, has_start_moved, _) = turn.write(fetched.records.len(), Writer::Node, append)?;
+        if has_start_moved? {
+            state.request_log_start_checkpoint();
+        }
+        self.traffic.count_replicated_in(fetched.records.len());
         Ok(FollowerStep::Append)
     }
 
@@ -218,135 +241,90 @@ impl Partition {
     }
 }
 
-/// Changes a follower's log, fenced by the position of the fetch that caused the change, because two fetchers can briefly
-/// have the same partition. A change does nothing unless the follower is still at that position, and
-/// returns `true` if the log checkpoints must be written.
-pub(crate) struct FollowerLog<'a> {
-    partition: &'a Partition,
-    position: FetchPosition,
+impl FetchedRecords<'_> {
+    fn size(&self) -> AppendSize {
+        Batches::new(self.records)
+            .flatten()
+            .map(|batch| *batch.header())
+            .collect()
+    }
+
+    /// Returns the leader's offsets if the records can be appended, and otherwise the step to take instead. The caller must
+    /// have waited for the log.
+    fn decide(
+        &self,
+        state: &mut State,
+        node_id: NodeId,
+        clock: &dyn Clock,
+    ) -> Result<Result<LeaderOffsets, FollowerStep>, PartitionError> {
+        let log = state.slot.log_mut().ok_or(PartitionError::Offline)?;
+        let Role::Follower(follower) = &mut state.role else {
+            return Ok(Err(FollowerStep::Retry));
+        };
+        // The source of a future log is not compacted during the move.
+        let tracks_gaps = follower.leader() != Some(node_id) && CompactionGaps::can_affect(log);
+        if let Some(suspect) = log.suspect_range() {
+            if self.position.leader_epoch != follower.epoch() || self.position.offset != suspect.start {
+                return Ok(Err(FollowerStep::Retry));
+            }
+            let step = resolve_suspect_range(log, suspect, self, tracks_gaps);
+            state.update_status();
+            return Ok(Err(step));
+        }
+        let response = FetchResult {
+            request_epoch: self.position.leader_epoch,
+            request_offset: self.position.offset,
+            diverging: self.diverging,
+            high_watermark: self.high_watermark,
+        };
+        let step = follower.fetched(response, log.log_end_offset(), |epoch| log.end_offset_for_epoch(epoch));
+        if step != FollowerStep::Append {
+            return Ok(Err(step));
+        }
+        if log.ends_inside_first_batch(self.records, self.log_start) {
+            return Ok(Err(FollowerStep::AppendAroundStart));
+        }
+        let has_gap = tracks_gaps && CompactionGaps::are_in(self.records, log.log_end_offset());
+        if has_gap && !follower.are_gaps_harmless(clock.monotonic()) && !CompactionGaps::add(log) {
+            return Ok(Err(FollowerStep::MarkGap));
+        }
+        Ok(Ok(LeaderOffsets::of(follower, self.log_start)))
+    }
 }
 
-impl FollowerLog<'_> {
-    /// Truncates the log to `offset`.
-    pub(crate) fn truncate(&self, offset: Offset, reason: TruncationReason) -> Result<bool, PartitionError> {
-        self.change(|state| {
-            let log = state.log_mut()?;
-            let high_watermark = log.high_watermark();
-            let end = log.log_end_offset();
-            if reason == TruncationReason::SuspectRange {
-                tracing::warn!(
-                    target: "kafka.cluster.Partition",
-                    "Truncating {} from offset {end} to {offset}, where an unclean shutdown may have left a gap. The records \
-                     are fetched again from the leader", self.partition.name
-                );
-            } else if offset < high_watermark {
-                tracing::warn!(
-                    target: "kafka.cluster.Partition",
-                    "Truncating {} to offset {offset} below high watermark {high_watermark}", self.partition.name
-                );
-            }
-            log.truncate_to(offset, reason)?;
-            Ok(())
-        })
+/// The leader's offsets, which a follower adopts as far as its own log reaches.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LeaderOffsets {
+    high_watermark: Option<Offset>,
+    log_start: Offset,
+}
+
+impl LeaderOffsets {
+    pub(super) fn of(follower: &Follower, log_start: Offset) -> Self {
+        Self {
+            high_watermark: follower.high_watermark(Offset(i64::MAX)),
+            log_start,
+        }
     }
 
-    /// Replaces the log's contents with `records`. Used when the log end offset falls inside the first fetched batch
-    /// and the leader has deleted all records that this log holds.
-    pub(crate) fn append_around_start(&self, records: &[u8]) -> Result<bool, PartitionError> {
-        self.change(|state| {
-            let State {
-                log,
-                role,
-                checkpointed_start,
-                ..
-            } = state;
-            let log = log.as_mut().ok_or(PartitionError::Offline)?;
-            log.append_across_log_start(records, self.position.leader_epoch)?;
-            // The checkpointed start offset belonged to the old log.
-            *checkpointed_start = Offset::ZERO;
-            // Apply the high watermark from the same fetch response now, because a leader does not send an unchanged high
-            // watermark again.
-            if let Role::Follower(follower) = role {
-                take_high_watermark(follower, log);
-            }
-            Ok(())
-        })
-    }
-
-    /// Truncates the log fully and restarts it at the leader's log start offset.
-    pub(crate) fn truncate_fully(&self, offset: Offset) -> Result<bool, PartitionError> {
-        self.change(|state| {
-            state
-                .log_mut()?
-                .truncate_fully_and_start_at(offset, TruncationReason::LeaderStart(offset))?;
-            state.checkpointed_start = Offset::ZERO;
-            Ok(())
-        })
-    }
-
-    /// Restarts the log after the records that are in remote storage. Always returns `true`, because
-    /// the checkpointed offsets belong to the old log.
-    pub(crate) fn restart_after_remote(&self, remote: &RemoteState) -> Result<bool, PartitionError> {
-        self.change(|state| {
-            state.checkpointed_start = Offset::ZERO;
-            Ok(remote.install(state.log_mut()?)?)
-        })?;
-        Ok(true)
-    }
-
-    /// Marks the log as needing a reconciliation.
-    pub(crate) fn mark_gap(&self) -> Result<bool, PartitionError> {
-        self.change(|state| Ok(CompactionGaps::mark(state.log_mut()?)?))
-    }
-
-    /// Applies `change` and returns `true` if it lowered the recovery point or the log start offset. The lower offsets must
-    /// be checkpointed before the next append, or crash recovery would treat new records below the old offsets as durable
-    /// or as deleted.
-    fn change(&self, change: impl FnOnce(&mut State) -> Result<(), PartitionError>) -> Result<bool, PartitionError> {
-        let mut state = self.partition.state.lock();
-        let FetchPosition {
-            leader_epoch,
-            offset,
-            last_epoch,
-            ..
-        } = self.position;
-        if state
-            .log
-            .as_ref()
-            .is_some_and(|log| fetch_offset(log) != (offset, last_epoch))
-        {
+    /// Returns whether the log start offset has advanced. Makes no system call.
+    pub(super) fn apply(self, log: &mut PartitionLog) -> klamm_log::Result<bool> {
+        if let Some(committed) = self.high_watermark {
+            log.set_high_watermark(committed.clamp(log.log_start_offset(), log.log_end_offset()));
+        }
+        if self.log_start <= log.log_start_offset() {
             return Ok(false);
         }
-        match &mut state.role {
-            // The limit may rest on a divergence that the change removes.
-            Role::Follower(follower) if follower.epoch() == leader_epoch => follower.set_fetch_limit(Offset::ZERO),
-            _ => return Ok(false),
-        }
-        let before = state.log_mut()?;
-        let start_before = before.log_start_offset();
-        let durable_before = before.recovery_point();
-        change(&mut state)?;
-        let log = state.log_mut()?;
-        let start = log.log_start_offset();
-        let durable = log.recovery_point();
-        state.checkpointed_start = state.checkpointed_start.min(start);
-        let needs_checkpoint = state.checkpointed_start < start;
-        drop(state);
-        if needs_checkpoint {
-            self.partition.flush_queue.request_log_start_checkpoint();
-        }
-        self.partition
-            .waiting
-            .wake(Events::of(&[Event::End, Event::HighWatermark, Event::Start]));
-        Ok(durable < durable_before || start < start_before)
+        let reason = LogStartReason::LeaderStart(self.log_start);
+        log.increment_log_start_offset(self.log_start.min(log.high_watermark()), reason)
     }
 }
 
 /// Returns the offset to fetch, and the leader epoch of the record before it.
-fn fetch_offset(log: &PartitionLog) -> (Offset, LeaderEpoch) {
+pub(super) fn fetch_offset(log: &LogSnapshot) -> (Offset, LeaderEpoch) {
     // If recovery suspects data loss, fetch from the first suspect offset. Otherwise the leader would count the suspect
     // records as replicated and add this replica to the ISR before they are fetched again.
-    let (offset, last_epoch) = match log.suspect_offset() {
+    let (offset, last_epoch) = match log.status().suspect_offset {
         Some(suspect) => (suspect, log.epochs().epoch_for_offset(suspect - 1)),
         None => (log.log_end_offset(), log.epochs().latest_epoch()),
     };
@@ -394,18 +372,10 @@ fn resolve_suspect_range(
     }
 }
 
-/// Adopts the leader's high watermark, capped at the log end offset.
-fn take_high_watermark(follower: &Follower, log: &mut PartitionLog) {
-    if let Some(committed) = follower.high_watermark(log.log_end_offset()) {
-        log.set_high_watermark(committed.max(log.log_start_offset()));
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::path::Path;
     use std::pin::pin;
-    use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering};
     use std::task::{Context, Wake, Waker};
 
@@ -490,7 +460,7 @@ mod tests {
             };
             assert_eq!(
                 partition
-                    .append_fetched(&fetched, &SimClock::manual(Timestamp(0)))
+                    .append_fetched_blocking(&fetched, &SimClock::manual(Timestamp(0)))
                     .unwrap(),
                 FollowerStep::Append
             );

@@ -7,7 +7,8 @@ use klamm_io::Monotonic;
 use klamm_types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, PartitionId, Uuid};
 
 use super::{
-    FetchClock, FetchEffect, IdleFetch, LogEnds, Partition, PartitionError, ReadRequest, ReplicaFetch, State, read,
+    FetchClock, FetchEffect, IdleFetch, LogEnds, Partition, PartitionError, ReadFrom, ReadRequest, ReplicaFetch, State,
+    read,
 };
 use crate::follower_delays::LagSample;
 use crate::follower_stalls::FollowerSample;
@@ -82,7 +83,7 @@ impl Partition {
         rules: &SyncRules<'_>,
         clock: Option<&FetchClock>,
     ) -> Result<(Option<IsrChange>, Option<IdleFetch>), PartitionError> {
-        let mut state = self.state.lock_for_request(request.leader_epoch)?;
+        let mut state = self.state.lock().require_role(ReadFrom::Leader, request.leader_epoch)?;
         let log = state.log()?;
         let start = log.log_start_offset();
         let end = log.log_end_offset();
@@ -137,7 +138,11 @@ impl Partition {
 
     /// Returns the ISR change to propose, or `None` if none is needed or this broker is not the leader.
     pub(crate) fn review_isr(&self, rules: &SyncRules<'_>) -> Option<IsrChange> {
-        let mut state = self.state.lock_unless_hung().ok()?;
+        let mut state = self.state.lock();
+        if state.disk.health().is_hung() || state.slot.awaits_epoch_start() {
+            // The followers may lag only because this leader cannot serve them.
+            return None;
+        }
         let change = self.review(&mut state, rules);
         // The high watermark no longer waits for a joining replica that has lagged for too long.
         let has_advanced = state.advance_high_watermark();
@@ -174,10 +179,10 @@ impl Partition {
     /// Samples the in-sync followers if this leader has uncommitted records. Returns `None` if it has none, or if its own
     /// disk is slow, which could be the cause.
     pub(crate) fn sample_followers(&self, now: Monotonic, fetch_period: Duration) -> Option<Vec<FollowerSample>> {
-        let state = self.state.lock_unless_hung().ok()?;
+        let state = self.state.lock();
         let log = state.log.as_ref()?;
-        let end = log.acknowledgeable_end();
-        if log.high_watermark() >= end || state.disk.latency().is_stalled() {
+        let end = log.status().acknowledgeable_end;
+        if log.high_watermark() >= end || state.may_delay_followers() {
             return None;
         }
         let mut samples = Vec::new();
@@ -196,8 +201,8 @@ impl Partition {
     /// Returns the in-sync followers, each with whether it has fetched. Returns `None` if this broker is not the leader, or if
     /// its own disk is slow.
     pub(crate) fn list_in_sync_followers(&self) -> Option<Vec<(NodeId, bool)>> {
-        let state = self.state.lock_unless_hung().ok()?;
-        if state.log.is_none() || state.disk.latency().is_stalled() {
+        let state = self.state.lock();
+        if state.log.is_none() || state.may_delay_followers() {
             return None;
         }
         let followers = state.role.leader().ok()?.in_sync_followers();
@@ -210,13 +215,13 @@ impl Partition {
 
     /// Samples the followers that lack records. Returns `None` if this broker is not the leader, or if its own disk is slow.
     pub(crate) fn sample_lag(&self, now: Monotonic) -> Option<Vec<LagSample>> {
-        let state = self.state.lock_unless_hung().ok()?;
+        let state = self.state.lock();
         let log = state.log.as_ref()?;
         let leader = state.role.leader().ok()?;
-        if state.disk.latency().is_stalled() {
+        if state.may_delay_followers() {
             return None;
         }
-        let own_end = log.acknowledgeable_end();
+        let own_end = log.status().acknowledgeable_end;
         let records = (log.log_end_offset() - log.local_start_offset()).unsigned_abs().max(1);
         let mut samples = Vec::new();
         for progress in leader.followers() {
@@ -228,7 +233,7 @@ impl Partition {
                 samples.push(LagSample {
                     replica: progress.replica,
                     position: (self.topic_id, self.name.partition, end),
-                    bytes: (own_end - end).unsigned_abs().min(records) * log.size_bytes().div_ceil(records),
+                    bytes: (own_end - end).unsigned_abs().min(records) * log.segments().size_bytes().div_ceil(records),
                     blocks_commits,
                     is_in_isr: leader.is_in_isr(progress.replica),
                     is_outlier: leader.in_sync_followers().any(|other| other.end > Some(end)),
@@ -240,7 +245,7 @@ impl Partition {
 
     /// Returns the ISR change that removes `replica`, if it is excluded and the ISR can do without it.
     pub(crate) fn remove_excluded(&self, replica: NodeId, rules: &SyncRules<'_>) -> Option<IsrChange> {
-        let state = self.state.lock_unless_hung().ok()?;
+        let state = self.state.lock();
         let mut spare = rules.spare_followers(&state);
         drop(state);
         spare.retain(|node| *node == replica);
@@ -249,7 +254,7 @@ impl Partition {
 
     /// Returns the ISR change that removes stalled followers. The ISR keeps its minimum size and at least one follower.
     pub(crate) fn remove_stalled(&self, stalled: &BTreeSet<NodeId>, active: &ActiveBrokers) -> Option<IsrChange> {
-        let mut state = self.state.lock_unless_hung().ok()?;
+        let mut state = self.state.lock();
         let size_min = state.in_sync_min(state.role.leader().ok()?).max(2);
         let partition_epoch = state.partition_epoch;
         let leader = state.role.leader_mut().ok()?;
@@ -283,7 +288,8 @@ impl Partition {
 
     /// Returns the lowest log start offset among the replicas on active brokers.
     pub(crate) fn low_watermark(&self, active: &ActiveBrokers) -> Result<Offset, PartitionError> {
-        let state = self.state.lock_for_request(LeaderEpoch::NONE)?;
+        let state = self.state.lock();
+        state.check_role(ReadFrom::Leader, LeaderEpoch::NONE)?;
         let start = state.log()?.log_start_offset();
         let leader = state.role.leader()?;
         Ok(leader.low_watermark(start, |node| active.contains_key(&node)))

@@ -140,6 +140,11 @@ impl Leader {
         self.epoch_start
     }
 
+    /// Corrects the start of the current epoch, because a write was still running when the epoch began.
+    pub(super) fn set_epoch_start(&mut self, offset: Offset) {
+        self.epoch_start = offset;
+    }
+
     /// Returns whether this broker has been the leader without interruption since `epoch`.
     pub fn has_led_since(&self, epoch: LeaderEpoch) -> bool {
         (self.since..=self.epoch).contains(&epoch)

@@ -1,18 +1,18 @@
 //! The leader's operations on a mirror partition, whose batches already have the source's offsets (decision 35).
 //!
-//! Every change checks the leader epoch and the topic's mirror state under the partition lock, so no copied batch can follow
-//! the start of a cutover.
+//! Every change checks the leader epoch and the topic's mirror state when it starts, and a new state has no effect until the
+//! running change has finished. No copied batch can therefore follow the start of a cutover.
 
 use std::sync::Arc;
 
-use klamm_io::DiskThreads;
-use klamm_log::{ActiveProducer, AppendInfo, LogError, LogStartReason, PartitionLog};
+use klamm_log::{ActiveProducer, AppendInfo, AppendSize, LogError, LogStartReason, PartitionLog};
 use klamm_mirror::TopicState;
-use klamm_records::BatchHeader;
+use klamm_records::{BatchHeader, Batches};
 use klamm_types::{LeaderEpoch, Offset, Timestamp};
 
 use super::{
-    AppendResults, Isolation, Partition, PartitionError, ReadRequest, StateGuard, Submission, check_not_stalled,
+    AppendResults, AppendTurn, Isolation, LogSlot, Partition, PartitionError, PendingWrite, ReadFrom, ReadRequest,
+    State, StateGuard, Submission,
 };
 use crate::disk_guard::Writer;
 use crate::waiting::{Event, Events, Wake};
@@ -50,48 +50,72 @@ impl MirrorLeader {
         })
     }
 
+    /// Returns the producers with an open transaction. If there are any, waits for a running write, unless the disk is slow.
     pub fn open_transactions(&self) -> Result<Vec<ActiveProducer>, PartitionError> {
-        Ok(open_transactions(self.lock()?.log()?))
+        let mut state = self.lock()?;
+        if !state.log()?.status().has_open_transactions {
+            return Ok(Vec::new());
+        }
+        if !LogSlot::wait_while_quick(&mut state, &self.partition.log_returned) {
+            return Err(PartitionError::SlowDisk);
+        }
+        self.check(&state)?;
+        Ok(open_transactions(state.idle_log()?))
     }
 
     /// Fails if the ISR or the disk currently allows no append.
     pub fn check_writable(&self) -> Result<(), PartitionError> {
-        self.lock_to_append(0).map(drop)
+        self.lock()?.check_in_sync()?;
+        let disk = self.partition.disk();
+        if disk.is_quick() && disk.admit(0, self.writer()).is_none() {
+            return Err(PartitionError::DiskFull);
+        }
+        Ok(())
     }
 
-    /// Appends batches that have their offsets and this leader epoch, provided that the log ends at `end`. Returns the time
-    /// in milliseconds for which the disk throttles the caller.
-    pub fn append(&self, end: Offset, batches: &[u8]) -> Result<u32, PartitionError> {
-        let (mut state, throttle_ms) = self.lock_to_append(batches.len())?;
-        let disk = state.disk.clone();
-        let log = state.log_mut()?;
-        if log.log_end_offset() != end {
+    /// Appends batches that have their offsets and this leader epoch, provided that the log ends at `end`. The result is the
+    /// time in milliseconds for which the disk throttles the caller.
+    pub fn append(&self, end: Offset, batches: &[u8]) -> PendingWrite<u32> {
+        let size: AppendSize = Batches::new(batches).flatten().map(|batch| *batch.header()).collect();
+        if let Some(turn) = AppendTurn::try_take(&self.partition, self.partition.state.lock(), &size) {
+            return PendingWrite::done(self.write(turn, end, batches));
+        }
+        let leader = self.clone();
+        let batches = batches.to_vec();
+        PendingWrite::queue(&self.partition, Some(self.epoch), move |partition| {
+            leader.write(AppendTurn::wait(partition, &size), end, &batches)
+        })
+    }
+
+    fn write(&self, turn: AppendTurn<'_>, end: Offset, batches: &[u8]) -> Result<u32, PartitionError> {
+        self.check(&turn.state)?;
+        turn.state.check_in_sync()?;
+        if turn.state.log()?.log_end_offset() != end {
             return Err(PartitionError::MirrorFenced);
         }
-        let append = || disk.latency().measure(|| log.append_as_follower(batches, self.epoch));
-        let appended = DiskThreads::allow_inline_sync(append);
+        let append = |log: &mut PartitionLog| log.append_as_follower(batches, self.epoch);
+        let (state, appended, throttle_ms) = turn.write(batches.len(), self.writer(), append)?;
         if appended.as_ref().is_err_and(LogError::is_out_of_space) {
-            disk.record_out_of_space();
+            state.disk.record_out_of_space();
         }
-        // A failed append may have written its first batches.
-        let events = state.events_after_append();
-        self.partition.disk_work.queue(&self.partition, &state);
-        drop(state);
-        self.partition.waiting.wake(events);
         self.partition.traffic.count_produced(&appended?, batches.len());
         Ok(throttle_ms)
     }
 
     /// Advances the log start offset to that of the source, but not past the high watermark.
-    pub fn advance_log_start(&self, source_start: Offset) -> Result<(), PartitionError> {
-        let mut state = self.lock()?;
-        let log = state.log_mut()?;
-        let start = source_start.min(log.high_watermark());
-        log.increment_log_start_offset(start, LogStartReason::MirrorSourceStart(source_start))?;
-        drop(state);
-        self.partition.flush_queue.request_log_start_checkpoint();
-        self.partition.waiting.wake(Event::Start);
-        Ok(())
+    pub fn advance_log_start(&self, source_start: Offset) -> PendingWrite<()> {
+        let leader = self.clone();
+        PendingWrite::in_memory(&self.partition, move |partition, mut state| {
+            leader.check(&state)?;
+            let reason = LogStartReason::MirrorSourceStart(source_start);
+            state.change_idle_log(|log| {
+                log.increment_log_start_offset(source_start.min(log.high_watermark()), reason)
+            })??;
+            drop(state);
+            partition.flush_queue.request_log_start_checkpoint();
+            partition.waiting.wake(Event::Start);
+            Ok(())
+        })
     }
 
     /// Waits until the high watermark reaches `end`.
@@ -112,7 +136,7 @@ impl MirrorLeader {
         let directory = self.lock()?.log()?.dir().to_owned();
         match self
             .partition
-            .read_unless_hung(ReadRequest::new(offset, 1, Isolation::Replica))
+            .read_blocking(ReadRequest::new(offset, 1, Isolation::Replica))
         {
             Ok(read) => Ok(read
                 .region
@@ -127,27 +151,26 @@ impl MirrorLeader {
     }
 
     fn lock(&self) -> Result<StateGuard<'_>, PartitionError> {
-        let state = self.partition.state.lock_for_request(self.epoch)?;
-        if state.config.mirror_state == Some(self.state) {
-            Ok(state)
+        let state = self.partition.state.lock();
+        self.check(&state).map(|()| state)
+    }
+
+    fn check(&self, state: &State) -> Result<(), PartitionError> {
+        state.check_role(ReadFrom::Leader, self.epoch)?;
+        if state.config.mirror_state == Some(self.state) && !state.slot.has_deferred_changes() {
+            Ok(())
         } else {
             Err(PartitionError::MirrorFenced)
         }
     }
 
-    fn lock_to_append(&self, bytes: usize) -> Result<(StateGuard<'_>, u32), PartitionError> {
-        let state = self.lock()?;
-        state.check_in_sync()?;
-        check_not_stalled(&state.disk)?;
-        // The abort markers of a cutover may use the disk's reserve.
-        let writer = if self.state.is_active() {
+    /// The abort markers of a cutover may use the disk's reserve.
+    fn writer(&self) -> Writer {
+        if self.state.is_active() {
             Writer::Producer
         } else {
             Writer::Node
-        };
-        let throttle_ms = state.disk.admit(bytes, writer).ok_or(PartitionError::DiskFull)?;
-        let throttle_ms = throttle_ms.max(state.disk.backlog().throttle_ms());
-        Ok((state, throttle_ms))
+        }
     }
 }
 
@@ -155,9 +178,8 @@ impl MirrorLeader {
 ///
 /// A producer can add a mirror partition to its transaction before its records are rejected, and an error would keep the
 /// coordinator from ever completing that transaction. A marker that would end a mirrored transaction is rejected.
-pub(super) fn skip_markers(partition: &Partition, batches: &[Submission<'_>]) -> Result<AppendResults, PartitionError> {
-    let state = partition.state.lock_for_request(LeaderEpoch::NONE)?;
-    let log = state.log()?;
+pub(super) fn skip_markers(state: &State, batches: &[Submission<'_>]) -> Result<AppendResults, PartitionError> {
+    let log = state.idle_log()?;
     let open = open_transactions(log);
     let is_open = |header: BatchHeader| open.iter().any(|producer| producer.producer_id == header.producer_id());
     let info = AppendInfo {
@@ -169,7 +191,9 @@ pub(super) fn skip_markers(partition: &Partition, batches: &[Submission<'_>]) ->
         is_duplicate: true,
     };
     let results = batches.iter().map(|batch| match BatchHeader::parse(batch.bytes) {
-        Ok(Some(header)) if header.is_control() && !is_open(header) => state.append_result(info, 0),
+        Ok(Some(header)) if header.is_control() && !is_open(header) => {
+            Ok(state.append_result(info, state.role.epoch(), 0))
+        }
         _ => Err(PartitionError::ReadOnlyMirror),
     });
     Ok(results.collect())

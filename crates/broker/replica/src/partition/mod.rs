@@ -1,8 +1,8 @@
 //! One partition on this broker: its log, its role, and the requests that wait on it.
 //!
-//! One mutex protects the partition. It is held briefly for a lookup or an append, never across an await or a disk
-//! sync, and waiting requests are woken after it is released. The submodules implement the leader and follower
-//! operations.
+//! One mutex protects the partition. It guards only memory, and waiting requests are woken after it is released. A job that
+//! uses the disk borrows the log (`log_slot`), and writes that cannot run immediately wait in order (`write_queue`). The other
+//! submodules implement the leader and follower operations.
 
 mod append;
 mod disk_work;
@@ -11,9 +11,11 @@ mod fetch_clock;
 mod flush_queue;
 mod follow;
 mod follower;
+mod follower_log;
 mod follower_truncation;
 mod in_sync;
 mod leader;
+mod log_slot;
 mod mirror;
 mod offsets;
 mod progress;
@@ -24,6 +26,7 @@ mod state;
 mod stats;
 mod tiered;
 mod work_queues;
+mod write_queue;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -31,15 +34,16 @@ use std::time::Duration;
 
 use klamm_config::SchemaValidation;
 use klamm_io::Monotonic;
-use klamm_log::{CleanedSegment, CompactionGaps, LogError, PartitionLog};
+use klamm_log::{CleanedSegment, CompactionGaps, LogError, LogSnapshot, PartitionLog};
 use klamm_metadata::PartitionRegistration;
 use klamm_mirror::TopicState;
 use klamm_types::{LeaderEpoch, NodeId, Offset, PartitionEpoch, TopicPartition, Uuid};
+use parking_lot::Condvar;
 
 use crate::disk_guard::{DiskGuard, Writer};
 use crate::waiting::{Event, Events, LazyWaitQueue, ParkGuard, WaitQueue, Wake};
 
-pub use append::{Append, AppendResult, AppendResults, Commit, Submission};
+pub use append::{Append, AppendResult, AppendResults, Commit, Lease, Submission};
 use disk_work::PartitionDiskWork;
 pub use error::PartitionError;
 pub use fetch_clock::{FetchClock, IdleFetch};
@@ -53,6 +57,7 @@ use follower_truncation::TruncationCount;
 pub use in_sync::IsrChange;
 pub(crate) use in_sync::{ActiveBrokers, SyncRules};
 pub use leader::{FetchEffect, IsrProposal, Leader, LogEnds, ReplicaFetch};
+use log_slot::{Access, BorrowedLog, LogChanges, LogSlot};
 pub use mirror::{MirrorLeader, MirrorLog};
 pub use offsets::{OffsetQuery, ReplicaStatus};
 pub use read::{Isolation, Read, ReadFrom, ReadRequest};
@@ -64,6 +69,8 @@ pub(crate) use tiered::id_of;
 pub use tiered::{ReplicaView, TieredReplica};
 use work_queues::Tracking;
 pub(crate) use work_queues::{Count, Work, WorkQueues};
+pub use write_queue::PendingWrite;
+use write_queue::{AppendTurn, WriteQueue};
 
 #[derive(Debug)]
 pub struct Partition {
@@ -72,6 +79,8 @@ pub struct Partition {
     pending_truncations: TruncationCount,
     node_id: NodeId,
     state: StateLock,
+    /// Notified when a job returns the log, or the log goes offline.
+    log_returned: Condvar,
     /// Whether the configuration has schema validation. Produce reads this copy without the lock.
     validates_schemas: AtomicBool,
     waiting: LazyWaitQueue,
@@ -115,9 +124,12 @@ impl Partition {
         log.share_name(&name);
         let state = State {
             disk,
-            relocations: 0,
+            rewrites: 0,
             checkpointed_start: log.log_start_offset(),
-            log: Some(log),
+            log: Some(Arc::new(LogSnapshot::of(&log))),
+            slot: LogSlot::new(log),
+            writes: WriteQueue::default(),
+            validator: None,
             role: Role::None,
             partition_epoch: PartitionEpoch(-1),
             config,
@@ -132,6 +144,7 @@ impl Partition {
             pending_truncations: TruncationCount::default(),
             node_id,
             state: StateLock::new(state),
+            log_returned: Condvar::new(),
             validates_schemas: AtomicBool::new(config.schema_validation.is_some()),
             waiting: LazyWaitQueue::default(),
             traffic: TrafficCounters::default(),
@@ -147,15 +160,12 @@ impl Partition {
     }
 
     pub fn directory_id(&self) -> Uuid {
-        match self.state.lock_unless_hung() {
-            Ok(state) => state.disk.directory_id(),
-            Err(_) => self.state.disk.load().directory_id(),
-        }
+        self.disk().directory_id()
     }
 
     /// Returns whether the partition's disk has stopped responding. Takes no lock.
     pub fn is_disk_hung(&self) -> bool {
-        self.state.is_disk_hung()
+        self.disk().health().is_hung()
     }
 
     /// Whether the log can be used: its directory has not failed.
@@ -193,9 +203,9 @@ impl Partition {
     /// keeps its role and serves nothing until the node restarts.
     ///
     /// Returns `true` if the partition is a follower with a new leader, leader epoch or suspension state.
-    pub(crate) fn assume_role(&self, registration: &PartitionRegistration, now: Monotonic) -> bool {
+    pub(crate) fn assume_role(self: &Arc<Self>, registration: &PartitionRegistration, now: Monotonic) -> bool {
         let mut state = self.state.lock();
-        let Some(end) = state.log.as_ref().map(PartitionLog::log_end_offset) else {
+        let Some(end) = state.log.as_ref().map(|log| log.log_end_offset()) else {
             return false;
         };
         if registration.partition_epoch <= state.partition_epoch {
@@ -204,9 +214,11 @@ impl Partition {
         state.partition_epoch = registration.partition_epoch;
         if let Some(violation) = state.role.change_violation(self.node_id, registration) {
             state.role = Role::None;
-            if let Some(log) = &mut state.log {
-                log.fail_invariant(violation);
-            }
+            let changes = LogChanges {
+                violation: Some(violation),
+                ..LogChanges::default()
+            };
+            changes.submit(&mut state);
             self.disk_work.queue(self, &state);
             drop(state);
             self.waiting.wake(Event::Role);
@@ -224,81 +236,78 @@ impl Partition {
             role => *role = Role::Follower(Follower::new(registration.leader, registration.leader_epoch)),
         }
         let has_suspension_changed = state.update_follower(self.node_id, registration, old_epoch, now);
-        if let Role::Leader(leader) = &state.role
-            && leader.epoch() != old_epoch
-        {
-            let epoch = leader.epoch();
-            let start = leader.epoch_start();
-            if let Some(log) = &mut state.log {
-                log.accept_suspect_records();
-                CompactionGaps::clear(log);
-                log.assign_epoch_start_offset(epoch, start);
-            }
-        }
+        let starts_epoch = state.role.is_leader() && state.role.epoch() != old_epoch;
+        let dismisses_gaps = starts_epoch && state.log.as_ref().is_some_and(|log| log.status().has_compaction_gaps);
         let may_have_had_another_leader = !state.role.is_leader() || state.role.epoch().0 - old_epoch.0 > 1;
-        if let Some(log) = state.log.as_mut().filter(|_| may_have_had_another_leader) {
-            log.cancel_verifications();
+        if starts_epoch || may_have_had_another_leader {
+            let changes = LogChanges {
+                starts_epoch,
+                cancels_verifications: may_have_had_another_leader,
+                ..LogChanges::default()
+            };
+            changes.submit(&mut state);
         }
         let has_new_leader_epoch = !state.role.is_leader() && state.role.epoch() != old_epoch;
         state.advance_high_watermark();
         self.disk_work.queue(self, &state);
         drop(state);
         self.waiting.wake(Events::of(&[Event::Role, Event::HighWatermark]));
+        if dismisses_gaps {
+            WriteQueue::push_detached(self, |partition| {
+                partition.with_log(CompactionGaps::remove_dismissed_mark);
+            });
+        }
         has_new_leader_epoch || has_suspension_changed
     }
 
-    /// Returns the log's size in bytes and its lag behind the high watermark, or `None` while it is offline or stuck.
+    /// Returns the log's size in bytes and its lag behind the high watermark, or `None` while it is offline.
     pub fn size_and_lag(&self) -> Option<(u64, i64)> {
-        self.state.lock_unless_stuck()?.size_and_lag()
-    }
-
-    /// Like [`Self::size_and_lag`], but waits for a slow disk and fails for a hung one, so `None` means offline.
-    pub fn wait_for_size_and_lag(&self) -> Result<Option<(u64, i64)>, PartitionError> {
-        while !self.disk().latency().is_hung() {
-            if let Some(state) = self.state.lock_unless_stuck() {
-                return Ok(state.size_and_lag());
-            }
-        }
-        Err(PartitionError::Stalled)
+        self.inspect(|log| {
+            (
+                log.segments().size_bytes(),
+                (log.high_watermark() - log.log_end_offset()).max(0),
+            )
+        })
     }
 
     pub fn traffic(&self) -> &TrafficCounters {
         &self.traffic
     }
 
-    /// Returns `None` if the partition stays locked for `timeout`.
-    pub(crate) fn stats(&self, timeout: Duration) -> Option<PartitionStats> {
-        let state = self.state.try_lock_for(timeout)?;
-        Some(PartitionStats {
+    pub(crate) fn stats(&self) -> PartitionStats {
+        let state = self.state.lock();
+        PartitionStats {
             is_leader: state.counts_as(Count::Leaders),
+            queued_writes: state.writes.len(),
+            is_blocked: state.has_writes() && state.disk.health().has_overdue_job(),
             lag: state.lag(),
             log: state.log.as_ref().map(|log| LogStats {
-                size_bytes: log.size_bytes(),
+                size_bytes: log.segments().size_bytes(),
                 segments: log.segments().count(),
                 start: log.log_start_offset(),
                 end: log.log_end_offset(),
                 high_watermark: log.high_watermark(),
             }),
-        })
+        }
     }
 
     /// Changes the configuration of the log and of the leader.
     pub(crate) fn configure(&self, log_config: Arc<klamm_log::LogConfig>, config: PartitionConfig) {
         let mut state = self.state.lock();
-        let mut has_start_moved = false;
-        if let State {
-            log: Some(log), role, ..
-        } = &mut *state
+        let State { log, role, .. } = &mut *state;
+        if let (Some(log), Role::Follower(follower)) = (&*log, role)
+            && log_config.delete_retention_ms < log.config().delete_retention_ms
         {
-            if let Role::Follower(follower) = role
-                && log_config.delete_retention_ms < log.config().delete_retention_ms
-            {
-                follower.distrust_gaps();
-            }
-            let start = log.log_start_offset();
-            log.update_config(log_config);
-            has_start_moved = log.log_start_offset() != start;
+            follower.distrust_gaps();
         }
+        let start = state.log.as_ref().map(|log| log.log_start_offset());
+        let changes = LogChanges {
+            config: Some(log_config),
+            ..LogChanges::default()
+        };
+        changes.submit(&mut state);
+        let has_start_moved = state.log.as_ref().map(|log| log.log_start_offset()) != start;
+        state.validator = None;
         state.config = config;
         self.validates_schemas
             .store(config.schema_validation.is_some(), Ordering::Relaxed);
@@ -310,36 +319,46 @@ impl Partition {
         }
     }
 
-    /// Runs `work` on the log regardless of the role. Use this only for maintenance, never for client requests. `work` may
-    /// change the log start offset, but no other offset that readers see.
-    pub(crate) fn with_log<T>(&self, work: impl FnOnce(&mut PartitionLog) -> T) -> Option<T> {
+    /// Locks the state once no job has the log. Blocks, so it is only for disk threads and writer threads.
+    fn wait_for_log(&self) -> StateGuard<'_> {
         let mut state = self.state.lock();
-        let log = state.log.as_mut()?;
-        let start = log.log_start_offset();
-        let result = work(log);
-        let has_start_moved = log.log_start_offset() != start;
-        drop(state);
-        if has_start_moved {
-            self.waiting.wake(Event::Start);
-        }
+        LogSlot::wait(&mut state, &self.log_returned);
+        state
+    }
+
+    /// Runs `work` on the log regardless of the role, while reads continue. Returns `None` if the log is offline. Use this
+    /// only for maintenance. Blocks, so it is only for disk threads.
+    pub(crate) fn with_log<T>(&self, work: impl FnOnce(&mut PartitionLog) -> T) -> Option<T> {
+        BorrowedLog::take(self, self.wait_for_log(), Access::Extend).map(|mut log| work(&mut log))
+    }
+
+    /// Like [`Self::with_log`], for work that truncates, replaces or renames segments.
+    pub(crate) fn rewrite_log<T>(&self, work: impl FnOnce(&mut PartitionLog) -> T) -> Option<T> {
+        BorrowedLog::take(self, self.wait_for_log(), Access::Rewrite).map(|mut log| work(&mut log))
+    }
+
+    /// Like [`Self::with_log`], for work that only reads the log's files. It does not make the checkpoints stale.
+    pub(crate) fn read_log<T>(&self, read: impl FnOnce(&PartitionLog) -> T) -> Option<T> {
+        let log = BorrowedLog::take(self, self.wait_for_log(), Access::Extend)?;
+        let result = read(&log);
+        log.give_back_unchanged();
         Some(result)
     }
 
-    /// Like [`Self::with_log`], for reading. Unlike a change, this does not make the checkpoints stale.
+    /// Like [`Self::with_log`], for `inspect` that makes no system call. It does not make the checkpoints stale.
     pub(crate) fn inspect_log<T>(&self, inspect: impl FnOnce(&PartitionLog) -> T) -> Option<T> {
-        self.state.lock().log.as_ref().map(inspect)
+        self.wait_for_log().slot.log().map(inspect)
     }
 
-    /// Like [`Self::inspect_log`], but also returns `None` while the disk hangs.
-    pub(crate) fn inspect_unless_hung<T>(&self, inspect: impl FnOnce(&PartitionLog) -> T) -> Option<T> {
-        self.state.lock_unless_hung().ok()?.log.as_ref().map(inspect)
+    /// Inspects the log as of its last completed change, without waiting. `inspect` must make no system call.
+    pub(crate) fn inspect<T>(&self, inspect: impl FnOnce(&LogSnapshot) -> T) -> Option<T> {
+        self.state.lock().log.as_deref().map(inspect)
     }
 
-    /// Like [`Self::inspect_log`], but also passes the ID of the log directory. Fails with that ID if the partition is stuck.
-    pub(crate) fn inspect_in_directory<T>(&self, f: impl FnOnce(Uuid, &PartitionLog) -> T) -> Result<Option<T>, Uuid> {
-        let state = self.state.lock_unless_stuck();
-        let state = state.ok_or_else(|| self.disk().directory_id())?;
-        Ok(state.log.as_ref().map(|log| f(state.disk.directory_id(), log)))
+    /// Like [`Self::inspect`], but also passes the ID of the log directory.
+    pub(crate) fn inspect_in_directory<T>(&self, inspect: impl FnOnce(Uuid, &LogSnapshot) -> T) -> Option<T> {
+        let state = self.state.lock();
+        state.log.as_ref().map(|log| inspect(state.disk.directory_id(), log))
     }
 
     /// Returns whether the log has a directory or had one before it went offline.
@@ -358,18 +377,12 @@ impl Partition {
         state.tracking = Some(Tracking::new(self, queues));
     }
 
-    /// Returns the log directory and the dirty bytes of the log, or `None` if it is offline or blocked by its disk.
-    pub(crate) fn dirty_bytes(&self) -> Option<(Uuid, u64)> {
-        let state = self.state.lock_unless_blocked()?;
-        Some((state.disk.directory_id(), state.log.as_ref()?.dirty_bytes()))
-    }
-
     /// Swaps a cleaned or repaired segment into the log. Returns `false` if that part of the log has changed or the log
     /// is gone. Blocks, so it is only for disk threads.
     pub(crate) fn replace_segments(&self, segment: CleanedSegment) -> Result<bool, LogError> {
         let _files = self.disk_work.hold_files();
         let mut segment = Some(segment);
-        let replaced = self.with_log(|log| segment.take().map(|segment| log.replace_segments(segment)));
+        let replaced = self.rewrite_log(|log| segment.take().map(|segment| log.replace_segments(segment)));
         if let Some(replaced) = replaced.flatten() {
             return replaced;
         }
@@ -396,22 +409,21 @@ impl Partition {
         self.disk_work.queue(self, &state);
     }
 
-    /// Takes an error that the replica manager may not have seen yet.
+    /// Takes an error that the replica manager may not have seen yet. Blocks, so it is only for disk threads.
     pub(crate) fn take_error(&self) -> Option<LogError> {
-        let mut state = self.state.lock();
-        let failure = state.log.as_ref().and_then(|log| log.health().failure_error());
+        let mut state = self.wait_for_log();
+        let failure = state.slot.log().and_then(|log| log.health().failure_error());
         failure.or_else(|| state.reported.take().map(|error| *error))
     }
 
     /// Returns whether the disk has space for an internal write of `bytes`.
     pub(crate) fn has_space_for(&self, bytes: usize) -> bool {
-        self.state.lock().disk.admit(bytes, Writer::Node).is_some()
+        self.disk().admit(bytes, Writer::Node).is_some()
     }
 
     /// Whether acknowledgements wait for a sync of this log.
     pub(crate) fn owes_group_commit(&self) -> bool {
-        let state = self.state.lock();
-        state.log.as_ref().is_some_and(PartitionLog::needs_group_commit)
+        self.inspect(LogSnapshot::needs_group_commit) == Some(true)
     }
 
     /// Completes a group commit and releases waiting acknowledgements. Returns `false` if the log was not synced up to
@@ -421,7 +433,7 @@ impl Partition {
         let is_synced = state
             .log
             .as_ref()
-            .is_none_or(|log| log.acknowledgeable_end() >= end.min(log.log_end_offset()));
+            .is_none_or(|log| log.status().acknowledgeable_end >= end.min(log.log_end_offset()));
         if !is_synced {
             self.disk_work.queue(self, &state);
             return false;
@@ -436,66 +448,61 @@ impl Partition {
         true
     }
 
-    /// Removes the log permanently, on a directory failure or at shutdown. Parked requests find the partition offline.
-    pub(crate) fn take_log(&self) -> Option<PartitionLog> {
-        let log = self.state.lock().log.take();
-        self.waiting.wake(Event::Role);
-        log
+    /// Takes the log offline permanently, and returns its last snapshot. Parked requests find the partition offline.
+    pub(crate) fn go_offline(&self) -> Option<Arc<LogSnapshot>> {
+        self.remove_log(self.state.lock()).0
     }
 
-    /// Removes the log permanently if it resides in the failed log directory. Returns whether it did.
+    /// Takes the log offline permanently if it resides in the failed log directory. Returns whether it did.
     pub(crate) fn fail_in(&self, directory_id: Uuid) -> bool {
-        let mut state = self.state.lock();
-        let log = if state.disk.directory_id() == directory_id {
-            state.log.take()
-        } else {
-            None
-        };
+        let state = self.state.lock();
+        state.disk.directory_id() == directory_id && self.remove_log(state).0.is_some()
+    }
+
+    /// Returns the snapshot and the log. If a job has the log, that job drops it.
+    fn remove_log(&self, mut state: StateGuard<'_>) -> (Option<Arc<LogSnapshot>>, Option<Box<PartitionLog>>) {
+        let removed = (state.log.take(), state.slot.take());
         drop(state);
-        if log.is_some() {
-            self.waiting.wake(Event::Role);
-        }
-        log.is_some()
+        self.log_returned.notify_all();
+        self.waiting.wake(Event::Role);
+        removed
     }
 
     /// Resigns leadership. The partition has no role until the metadata names the new leader.
-    /// Returns `false` if the partition is blocked by its disk.
-    pub(crate) fn try_resign_leadership(&self) -> bool {
-        let Some(mut state) = self.state.lock_unless_blocked() else {
-            return false;
-        };
-        if !state.role.is_leader() {
-            return true;
+    pub(crate) fn resign_leadership(&self) {
+        let mut state = self.state.lock();
+        if state.role.is_leader() {
+            // Do not become a follower: consumers can fetch from followers, and would wait here for records that never arrive.
+            state.role = Role::None;
+            drop(state);
+            self.waiting.wake(Event::Role);
         }
-        // Do not become a follower: consumers can fetch from followers, and would wait here for records that never arrive.
-        state.role = Role::None;
-        drop(state);
-        self.waiting.wake(Events::of(&[Event::Role]));
-        true
     }
 
-    /// Ends the role because the metadata removed the replica. Returns the log, which the caller must delete.
-    pub(crate) fn resign(&self) -> Option<PartitionLog> {
+    /// Ends the role because the metadata removed the replica. The result is the log, which the caller must delete.
+    pub(crate) fn resign(self: &Arc<Self>) -> PendingWrite<Option<Box<PartitionLog>>> {
+        self.end_role();
+        PendingWrite::in_memory(self, |partition, state| Ok(partition.remove_log(state).1))
+    }
+
+    /// Like [`Self::resign`]. Blocks, so it is only for disk threads.
+    pub(crate) fn resign_blocking(&self) -> Option<Box<PartitionLog>> {
+        self.end_role();
+        self.remove_log(self.wait_for_log()).1
+    }
+
+    fn end_role(&self) {
         let mut state = self.state.lock();
         state.role = Role::None;
         if state.tracking.take().is_some() {
             state.disk.remove_replica();
         }
         drop(state);
-        self.take_log()
+        self.waiting.wake(Event::Role);
     }
 
     /// Returns the number of parked requests.
     pub fn waiting_count(&self) -> usize {
         self.waiting.count()
-    }
-}
-
-/// Rejects an append while the disk is too slow for writes from latency-sensitive threads.
-fn check_not_stalled(disk: &DiskGuard) -> Result<(), PartitionError> {
-    if disk.latency().is_stalled() {
-        Err(PartitionError::Stalled)
-    } else {
-        Ok(())
     }
 }

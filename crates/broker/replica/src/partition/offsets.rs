@@ -1,9 +1,11 @@
 //! Offset lookups by timestamp and by leader epoch, and DeleteRecords.
 
+use std::sync::Arc;
+
 use klamm_log::{ActiveProducer, EpochEndOffset, ListedOffset, LogStartReason};
 use klamm_types::{LeaderEpoch, Offset, Timestamp};
 
-use super::{Isolation, Partition, PartitionError, ReadFrom, State};
+use super::{Isolation, Partition, PartitionError, PendingWrite, ReadFrom, State};
 use crate::waiting::Event;
 
 /// A ListOffsets query, with names for the special timestamps.
@@ -36,15 +38,14 @@ pub struct ReplicaStatus {
 }
 
 impl Partition {
-    /// Returns `None` instead of waiting for an overdue disk call, so network threads may call it.
-    pub fn try_status(&self) -> Option<ReplicaStatus> {
-        let state = self.state.lock_unless_stuck()?;
-        Some(ReplicaStatus {
+    pub fn status(&self) -> ReplicaStatus {
+        let state = self.state.lock();
+        ReplicaStatus {
             is_leader: state.role.is_leader(),
             leader_epoch: state.role.epoch(),
             start: state.log.as_ref().map(|log| log.log_start_offset()),
             end: state.log.as_ref().map(|log| log.log_end_offset()),
-        })
+        }
     }
 
     /// Returns the requested offset, or `None` if no visible record matches. A timestamp lookup may read and decompress
@@ -67,10 +68,9 @@ impl Partition {
         isolation: Isolation,
         current_epoch: LeaderEpoch,
     ) -> Result<Option<ListedOffset>, PartitionError> {
-        let lock = || self.state.lock_in_role(from, current_epoch);
-        let state = lock()?;
+        let state = self.state.lock().require_role(from, current_epoch)?;
         let log = state.log()?;
-        let lookup = match query {
+        let timestamp = match query {
             OffsetQuery::Earliest => return Ok(Some(log.reader().earliest_offset())),
             // As in Kafka, a client gets no offset if no visible record waits for its upload.
             OffsetQuery::EarliestPendingUpload if isolation != Isolation::Replica => {
@@ -88,19 +88,23 @@ impl Partition {
                     leader_epoch: Some(state.role.epoch()),
                 }));
             }
-            OffsetQuery::MaxTimestamp => log.reader().start_time_lookup(None)?,
-            OffsetQuery::At(timestamp) => log.reader().start_time_lookup(Some(timestamp))?,
+            OffsetQuery::MaxTimestamp => None,
+            OffsetQuery::At(timestamp) => Some(timestamp),
         };
-        // Search the records without holding the lock.
-        let files = state.files_version();
         drop(state);
-        let found = lookup.run();
-        let current_files = self.state.lock_unless_stuck().map(|state| state.files_version());
-        if current_files != Some(files) {
-            return self.list_offset_from(from, query, isolation, current_epoch);
-        }
-        let found = found?;
-        let state = lock()?;
+        let (state, found) = loop {
+            let state = self.wait_for_valid_snapshot().require_role(from, current_epoch)?;
+            let log = state.log()?.clone();
+            let rewrites = state.rewrites;
+            drop(state);
+            let lookup = log.reader().start_time_lookup(timestamp);
+            drop(log);
+            let found = lookup.and_then(|lookup| lookup.run());
+            let state = self.state.lock().require_role(from, current_epoch)?;
+            if state.rewrites == rewrites {
+                break (state, found?);
+            }
+        };
         let end = state.visible_end(isolation)?;
         match found {
             Some(found) if found.offset < end => Ok(Some(found)),
@@ -117,7 +121,7 @@ impl Partition {
         epoch: LeaderEpoch,
         current_epoch: LeaderEpoch,
     ) -> Result<Option<EpochEndOffset>, PartitionError> {
-        let state = self.state.lock_in_role(ReadFrom::Leader, current_epoch)?;
+        let state = self.state.lock().require_role(ReadFrom::Leader, current_epoch)?;
         Ok(state.log()?.end_offset_for_epoch(epoch))
     }
 
@@ -131,47 +135,54 @@ impl Partition {
         self.state.lock().log().ok().map(|log| log.log_end_offset())
     }
 
-    /// Advances the log start offset to `before`, or to the high watermark for `None`. Returns the new start offset
+    /// Advances the log start offset to `before`, or to the high watermark for `None`. The result is the new start offset
     /// (KIP-107).
-    pub fn delete_records(&self, before: Option<Offset>) -> Result<Offset, PartitionError> {
-        let mut state = self.state.lock_in_role(ReadFrom::Leader, LeaderEpoch::NONE)?;
-        if state.config.is_read_only() {
+    pub fn delete_records(self: &Arc<Self>, before: Option<Offset>) -> PendingWrite<Offset> {
+        PendingWrite::in_memory(self, move |partition, mut state| {
+            let start = state.delete_records(before)?;
+            drop(state);
+            partition.waiting.wake(Event::Start);
+            Ok(start)
+        })
+    }
+
+    /// Lists the partition's active producers (KIP-664). Works on any replica.
+    pub fn active_producers(self: &Arc<Self>) -> PendingWrite<Vec<ActiveProducer>> {
+        PendingWrite::in_memory(self, |_, state| {
+            state.check_role(ReadFrom::AnyReplica, LeaderEpoch::NONE)?;
+            Ok(state.idle_log()?.producers().describe())
+        })
+    }
+}
+
+impl State {
+    fn delete_records(&mut self, before: Option<Offset>) -> Result<Offset, PartitionError> {
+        self.check_role(ReadFrom::Leader, LeaderEpoch::NONE)?;
+        if self.config.is_read_only() {
             return Err(PartitionError::ReadOnlyMirror);
         }
-        if !state.config.allows_delete_records {
+        if !self.config.allows_delete_records {
             return Err(PartitionError::DeletionNotAllowed);
         }
-        let log = state.log_mut()?;
-        let start = log.log_start_offset();
+        let log = self.log()?;
         let high_watermark = log.high_watermark();
         let before = before.unwrap_or(high_watermark);
         if before < Offset::ZERO || before > high_watermark {
             return Err(PartitionError::OffsetOutOfRange {
                 requested: before,
-                start,
+                start: log.log_start_offset(),
                 end: high_watermark,
             });
         }
-        log.increment_log_start_offset(before, LogStartReason::DeleteRecords)?;
-        let new_start = log.log_start_offset();
-        drop(state);
-        self.waiting.wake(Event::Start);
-        Ok(new_start)
+        self.change_idle_log(|log| log.increment_log_start_offset(before, LogStartReason::DeleteRecords))??;
+        Ok(self.log()?.log_start_offset())
     }
 
-    /// Returns the partition's active producers (KIP-664). Works on any replica.
-    pub fn active_producers(&self) -> Result<Vec<ActiveProducer>, PartitionError> {
-        let state = self.state.lock_in_role(ReadFrom::AnyReplica, LeaderEpoch::NONE)?;
-        Ok(state.log()?.producers().describe())
-    }
-}
-
-impl State {
     pub(super) fn visible_end(&self, isolation: Isolation) -> Result<Offset, PartitionError> {
         let log = self.log()?;
         Ok(match isolation {
             Isolation::ReadUncommitted => log.high_watermark(),
-            Isolation::ReadCommitted => log.last_stable_offset(),
+            Isolation::ReadCommitted => log.status().last_stable_offset,
             Isolation::Replica => log.log_end_offset(),
         })
     }

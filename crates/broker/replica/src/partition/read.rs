@@ -1,9 +1,11 @@
 //! The read path for consumers and followers. A read never returns data beyond the reader's isolation level.
 
-use klamm_log::{AbortedTxn, EpochEndOffset, FetchIsolation, FileRegion, PartitionLog, ReadStart};
+use std::sync::Arc;
+
+use klamm_log::{AbortedTxn, EpochEndOffset, FetchIsolation, FileRegion, LogSnapshot, ReadInfo, ReadStart};
 use klamm_types::{LeaderEpoch, NodeId, Offset, Uuid};
 
-use super::{Partition, PartitionError, State, StateGuard, tiered};
+use super::{LogSlot, Partition, PartitionError, State, StateGuard, tiered};
 use crate::remote_tier::{RemoteRead, RemoteRecords};
 
 /// The upper limit of what a reader may see.
@@ -81,11 +83,20 @@ pub struct Read {
     pub remote_wait_ms: u32,
 }
 
+/// The outcome of one attempt to read.
+enum ReadStep {
+    Done(Read),
+    /// The log's files changed during the attempt.
+    Retry,
+    /// No record exists before this offset.
+    ContinueAt(Offset),
+}
+
 impl Partition {
     /// Returns the partition's offsets without records, for a throttled follower. Divergence is still reported, or the
     /// follower would treat records that it must truncate as committed.
     pub fn read_offsets(&self, request: &ReadRequest) -> Result<Read, PartitionError> {
-        let state = self.state.lock_for_request(request.leader_epoch)?;
+        let state = self.state.lock().require_role(ReadFrom::Leader, request.leader_epoch)?;
         let log = state.log()?;
         let diverging = diverging(log, request)?;
         if diverging.is_none() {
@@ -103,7 +114,11 @@ impl Partition {
         if near.is_empty() {
             return None;
         }
-        let state = self.state.lock_to_read(request).ok()?;
+        let state = self
+            .state
+            .lock()
+            .require_role(request.from, request.leader_epoch)
+            .ok()?;
         let replica = state.role.leader().ok()?.replica_to_read(request.offset, near)?;
         let log = state.log().ok()?;
         Some(Read {
@@ -115,96 +130,130 @@ impl Partition {
     /// Returns whether a read at `offset` searches segments whose indexes and batch headers may have to be
     /// loaded from disk or even rebuilt.
     pub fn is_cold(&self, offset: Offset, isolation: Isolation) -> bool {
-        self.inspect_unless_hung(|log| log.reader().is_read_cold(offset, isolation.upper_limit())) == Some(true)
+        let log = self.readable_log(offset);
+        log.is_some_and(|log| log.reader().is_read_cold(offset, isolation.upper_limit()))
     }
 
     /// Like [`Self::is_cold`], for a sequential reader: a sealed segment counts as cold only until its first search.
     pub fn is_unsearched(&self, offset: Offset) -> bool {
-        self.inspect_unless_hung(|log| {
-            log.segments().needs_index_load(offset) || log.reader().is_cold_in_active_segment(offset)
-        }) == Some(true)
+        let log = self.readable_log(offset);
+        log.is_some_and(|log| log.segments().needs_index_load(offset) || log.reader().is_cold_in_active_segment(offset))
+    }
+
+    /// Returns the snapshot if a read at `offset` may access its files.
+    fn readable_log(&self, offset: Offset) -> Option<Arc<LogSnapshot>> {
+        let state = self.state.lock();
+        let is_readable = |log: &&Arc<LogSnapshot>| offset < log.log_end_offset() && !state.slot.is_rewriting();
+        state.log.as_ref().filter(is_readable).cloned()
     }
 
     /// Returns how many bytes a consumer could read at `offset`, up to `max_bytes`, or 0 if the read would fail.
     pub fn visible_bytes(&self, offset: Offset, max_bytes: u32, isolation: Isolation) -> usize {
-        let read = self.read_unless_hung(ReadRequest::new(offset, max_bytes, isolation));
+        let read = self.read(ReadRequest::new(offset, max_bytes, isolation));
         read.map_or(0, |read| read.available_bytes as usize)
     }
 
     /// Locates the requested records without reading them. The bytes go directly from the page cache to the socket.
+    ///
+    /// Waits for no write. While segments are being replaced or truncated, the result has no records, and an event follows.
     pub fn read(&self, request: ReadRequest) -> Result<Read, PartitionError> {
-        self.read_locked(
-            self.state.lock().require_role(request.from, request.leader_epoch)?,
-            request,
-        )
+        self.read_snapshot(request, false)
     }
 
-    /// Like [`Self::read`], but fails instead of waiting for a hung disk.
-    pub fn read_unless_hung(&self, request: ReadRequest) -> Result<Read, PartitionError> {
-        self.read_locked(self.state.lock_to_read(&request)?, request)
+    /// Like [`Self::read`], but waits until segments have been replaced or truncated. Blocks, so it is only for disk threads.
+    pub fn read_blocking(&self, request: ReadRequest) -> Result<Read, PartitionError> {
+        self.read_snapshot(request, true)
     }
 
-    fn read_locked(&self, state: StateGuard<'_>, request: ReadRequest) -> Result<Read, PartitionError> {
-        let log = state.log()?;
-        let upper = request.isolation.upper_limit();
-        if let Some(diverging) = diverging(log, &request)? {
-            return Ok(Read {
-                diverging: Some(diverging),
+    /// Locks the state once the snapshot describes the log's files and its leader epoch. Blocks.
+    pub(super) fn wait_for_valid_snapshot(&self) -> StateGuard<'_> {
+        let mut state = self.state.lock();
+        if state.slot.is_rewriting() || state.slot.awaits_epoch_start() {
+            LogSlot::wait(&mut state, &self.log_returned);
+        }
+        state
+    }
+
+    fn read_snapshot(&self, mut request: ReadRequest, may_block: bool) -> Result<Read, PartitionError> {
+        loop {
+            let state = if may_block {
+                self.wait_for_valid_snapshot()
+            } else {
+                self.state.lock()
+            };
+            let state = state.require_role(request.from, request.leader_epoch)?;
+            let log = state.log()?;
+            let diverging = diverging(log, &request)?;
+            let read = Read {
+                diverging,
                 ..Read::without_records(log, &state)
-            });
-        }
-        check_range(log, request.offset)?;
-        if request.offset < log.local_start_offset() {
-            return self.read_remote(state, request);
-        }
-        let start = log
-            .reader()
-            .start_read(request.offset, request.max_bytes, upper, request.min_one_message)?;
-        let mut read = Read {
-            has_later_segments: log.reader().has_visible_later_segment(request.offset, upper),
-            ..Read::without_records(log, &state)
-        };
-        let info = match start {
-            ReadStart::Found(info) => info,
-            ReadStart::Search(search) => {
-                // Search the segments without holding the lock.
-                let files = state.files_version();
-                drop(state);
-                let found = search.run();
-                let state = self.state.lock();
-                // If local retention has deleted the segment, its records are still in remote storage.
-                let is_deleted =
-                    found.is_err() && state.log().is_ok_and(|log| request.offset < log.local_start_offset());
-                let is_outdated = is_deleted || state.files_version() != files;
-                drop(state);
-                if is_outdated {
-                    return self.read(request);
-                }
-                match found? {
-                    Some(info) => info,
-                    None => {
-                        let offset = search.next_offset();
-                        let last_fetched_epoch = LeaderEpoch::NONE;
-                        return self.read(ReadRequest {
-                            offset,
-                            last_fetched_epoch,
-                            ..request
-                        });
-                    }
+            };
+            if diverging.is_some() {
+                return Ok(read);
+            }
+            check_range(log, request.offset)?;
+            let step = if request.offset < log.local_start_offset() {
+                self.read_remote(state, read, &request)?
+            } else if state.slot.is_rewriting() || request.offset >= state.visible_end(request.isolation)? {
+                return Ok(read.with_records(ReadInfo::default(), request.isolation));
+            } else {
+                self.read_local(state, read, &request)?
+            };
+            match step {
+                ReadStep::Done(read) => return Ok(read),
+                ReadStep::Retry => {}
+                ReadStep::ContinueAt(offset) => {
+                    (request.offset, request.last_fetched_epoch) = (offset, LeaderEpoch::NONE)
                 }
             }
+        }
+    }
+
+    /// Locates records in the segment files, without the lock.
+    fn read_local(
+        &self,
+        state: StateGuard<'_>,
+        mut read: Read,
+        request: &ReadRequest,
+    ) -> Result<ReadStep, PartitionError> {
+        let log = state.log()?.clone();
+        let rewrites = state.rewrites;
+        drop(state);
+        let upper = request.isolation.upper_limit();
+        let reader = log.reader();
+        read.has_later_segments = reader.has_visible_later_segment(request.offset, upper);
+        let start = reader.start_read(request.offset, request.max_bytes, upper, request.min_one_message);
+        // Release the snapshot early, because a write must copy a snapshot that a reader holds.
+        drop(log);
+        let found = match start {
+            Ok(ReadStart::Found(info)) => return Ok(ReadStep::Done(read.with_records(info, request.isolation))),
+            Ok(ReadStart::Search(search)) => search.run().map(|info| info.ok_or(search.next_offset())),
+            Err(error) => Err(error),
         };
-        read.available_bytes = info.region.as_ref().map_or(0, |region| region.len);
-        // Return no records if the first batch is incomplete, because the Java consumer fails on a response that has bytes
-        // but no complete batch. The next fetch starts with this batch.
-        let is_incomplete = info.is_first_incomplete && read.available_bytes > 0;
-        read.region = info.region.filter(|_| !is_incomplete);
-        read.aborted = (request.isolation == Isolation::ReadCommitted && !is_incomplete).then_some(info.aborted);
-        Ok(read)
+        let state = self.state.lock();
+        // If local retention has deleted the segment, its records are still in remote storage.
+        let is_deleted = found.is_err()
+            && state
+                .log()
+                .ok()
+                .is_none_or(|log| request.offset < log.local_start_offset());
+        if is_deleted || state.rewrites != rewrites {
+            return Ok(ReadStep::Retry);
+        }
+        drop(state);
+        Ok(match found? {
+            Ok(info) => ReadStep::Done(read.with_records(info, request.isolation)),
+            Err(next_offset) => ReadStep::ContinueAt(next_offset),
+        })
     }
 
     /// Reads an offset that is only in remote storage. Returns no records until they are downloaded.
-    fn read_remote(&self, state: StateGuard<'_>, request: ReadRequest) -> Result<Read, PartitionError> {
+    fn read_remote(
+        &self,
+        state: StateGuard<'_>,
+        mut read: Read,
+        request: &ReadRequest,
+    ) -> Result<ReadStep, PartitionError> {
         let log = state.log()?;
         let start = log.log_start_offset();
         let end = log.log_end_offset();
@@ -213,7 +262,6 @@ impl Partition {
                 log_start_offset: start,
             });
         }
-        let mut read = Read::without_records(log, &state);
         let remote = RemoteRead {
             partition: tiered::id_of(self),
             offset: request.offset,
@@ -225,7 +273,7 @@ impl Partition {
             is_read_committed: request.isolation == Isolation::ReadCommitted,
         };
         if remote.visible.end <= request.offset {
-            return Ok(read);
+            return Ok(ReadStep::Done(read));
         }
         let tier = tiered::remote_tier(&state)?;
         drop(state);
@@ -236,30 +284,24 @@ impl Partition {
             }
             RemoteRecords::TooLarge => read.available_bytes = request.max_bytes,
             RemoteRecords::Pending { wait_ms } => read.remote_wait_ms = wait_ms,
-            RemoteRecords::ContinueAt(offset) => {
-                return self.read(ReadRequest {
-                    offset,
-                    last_fetched_epoch: LeaderEpoch::NONE,
-                    ..request
-                });
-            }
+            RemoteRecords::ContinueAt(offset) => return Ok(ReadStep::ContinueAt(offset)),
             RemoteRecords::Missing => {
                 let requested = request.offset;
                 return Err(PartitionError::OffsetOutOfRange { requested, start, end });
             }
         }
-        Ok(read)
+        Ok(ReadStep::Done(read))
     }
 
-    /// Returns whether this log contains everything in the reader's log.
+    /// Returns whether this log contains everything in the reader's log. Blocks during a truncation.
     pub(crate) fn contains_log_of(&self, request: &ReadRequest) -> bool {
-        let state = self.state.lock();
+        let state = self.wait_for_valid_snapshot();
         let log = state.log.as_ref();
         log.is_some_and(|log| matches!(diverging(log, request), Ok(None)))
     }
 }
 
-fn check_range(log: &PartitionLog, requested: Offset) -> Result<(), PartitionError> {
+fn check_range(log: &LogSnapshot, requested: Offset) -> Result<(), PartitionError> {
     let start = log.log_start_offset();
     let end = log.log_end_offset();
     if (start..=end).contains(&requested) {
@@ -270,7 +312,7 @@ fn check_range(log: &PartitionLog, requested: Offset) -> Result<(), PartitionErr
 }
 
 /// Returns the point where the reader's log diverges from this one, if any. Fails if the log does not know the epoch.
-pub(super) fn diverging(log: &PartitionLog, request: &ReadRequest) -> Result<Option<EpochEndOffset>, PartitionError> {
+pub(super) fn diverging(log: &LogSnapshot, request: &ReadRequest) -> Result<Option<EpochEndOffset>, PartitionError> {
     let epoch = request.last_fetched_epoch;
     if epoch < LeaderEpoch(0) {
         return Ok(None);
@@ -299,10 +341,10 @@ impl Isolation {
 
 impl Read {
     /// Creates a result with the partition's offsets and no records.
-    fn without_records(log: &PartitionLog, state: &State) -> Self {
+    fn without_records(log: &LogSnapshot, state: &State) -> Self {
         Self {
             high_watermark: log.high_watermark(),
-            last_stable_offset: log.last_stable_offset(),
+            last_stable_offset: log.status().last_stable_offset,
             log_start_offset: log.log_start_offset(),
             leader_epoch: state.role.epoch(),
             directory_id: state.disk.directory_id(),
@@ -314,6 +356,16 @@ impl Read {
             preferred_replica: None,
             remote_wait_ms: 0,
         }
+    }
+
+    fn with_records(mut self, info: ReadInfo, isolation: Isolation) -> Self {
+        self.available_bytes = info.region.as_ref().map_or(0, |region| region.len);
+        // Return no records if the first batch is incomplete, because the Java consumer fails on a response that has bytes
+        // but no complete batch. The next fetch starts with this batch.
+        let is_incomplete = info.is_first_incomplete && self.available_bytes > 0;
+        self.region = info.region.filter(|_| !is_incomplete);
+        self.aborted = (isolation == Isolation::ReadCommitted && !is_incomplete).then_some(info.aborted);
+        self
     }
 
     pub fn size_bytes(&self) -> usize {

@@ -1,16 +1,13 @@
-//! The `Partition` methods that concern its disk: whether the disk responds, and moves between log directories.
+//! The `Partition` methods that concern its disk, and moves between log directories.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use klamm_log::{FetchIsolation, PartitionLog};
 use klamm_types::LeaderEpoch;
 use parking_lot::Mutex;
 
-use super::{Follower, Partition, PartitionError, Role};
+use super::{Access, BorrowedLog, Follower, Partition, PartitionError, Role};
 use crate::disk_guard::DiskGuard;
-use crate::sync_limit::SyncLimit;
-use crate::waiting::Event;
 
 impl Partition {
     /// Creates a future replica on `log`. It acts as a follower of this broker, regardless of the partition's leader.
@@ -31,45 +28,22 @@ impl Partition {
         self.state.disk.load()
     }
 
-    /// Returns the limit under which jobs that sync this log must run.
-    pub fn sync_limit(&self) -> SyncLimit {
-        self.disk().sync_limit().clone()
-    }
-
-    /// Returns whether the log can be locked and changed without waiting for a hung disk.
-    pub(crate) fn is_responsive(&self) -> bool {
-        !self.disk().latency().is_hung() && self.state.lock_unless_stuck().is_some()
-    }
-
-    /// Returns whether a metadata change waits for the partition's disk. Requests fail until the change is applied.
-    pub fn is_outdated(&self) -> bool {
-        self.state.is_outdated.load(Ordering::Acquire)
-    }
-
-    pub(crate) fn set_outdated(&self, is_outdated: bool) {
-        self.state.is_outdated.store(is_outdated, Ordering::Release);
-        self.waiting.wake(Event::Role);
-    }
-
     /// Replaces this replica's log with the log of `copy` if both logs have the same records. Returns whether the log was
-    /// replaced. The old log is stored in `replaced`, for deletion, before either partition lock is released. Call this
+    /// replaced. The old log is stored in `replaced`, for deletion, before either replica can be removed. Call this
     /// only on a disk thread, because it renames a directory.
     pub(crate) fn relocate_to(
         &self,
         copy: &Self,
-        replaced: &Mutex<Option<PartitionLog>>,
+        replaced: &Mutex<Option<Box<PartitionLog>>>,
     ) -> Result<bool, PartitionError> {
         let _files = (self.disk_work.hold_files(), copy.disk_work.hold_files());
-        let mut state = self.state.lock();
-        let mut copied = copy.state.lock();
-        let (Some(old), Some(new)) = (&state.log, &mut copied.log) else {
-            return Err(PartitionError::Offline);
-        };
+        let mut old = BorrowedLog::take(self, self.wait_for_log(), Access::Rewrite).ok_or(PartitionError::Offline)?;
+        let mut new = BorrowedLog::take(copy, copy.wait_for_log(), Access::Rewrite).ok_or(PartitionError::Offline)?;
         if old.health().is_failed() {
             return Err(PartitionError::Offline);
         }
-        // Copy the rest under the lock, because the future log of a busy partition would never catch up otherwise.
-        if !copy_remainder(new, old)? || new.log_start_offset() != old.log_start_offset() {
+        // Copy the rest while appends wait, because the future log of a busy partition would never catch up otherwise.
+        if !copy_remainder(&mut new, &old)? || new.log_start_offset() != old.log_start_offset() {
             return Ok(false);
         }
         if new.needs_group_commit() {
@@ -77,18 +51,20 @@ impl Partition {
             // durable.
             new.flush()?;
         }
-        new.replace_current_log(old)?;
-        let new = copied.log.take();
+        new.replace_current_log(&old)?;
+        let disk = Arc::clone(&copy.disk());
+        let checkpointed_start = copy.state.lock().checkpointed_start;
+        let mut replaced = replaced.lock();
+        *replaced = Some(old.replace(new.keep()));
+        let mut state = old.give_back();
         if state.tracking.is_some() {
             state.disk.remove_replica();
-            copied.disk.add_replica();
+            disk.add_replica();
         }
-        state.disk = copied.disk.clone();
-        self.state.disk.store(copied.disk.clone());
-        state.disk.backlog().notify();
-        state.relocations += 1;
-        state.checkpointed_start = copied.checkpointed_start;
-        *replaced.lock() = std::mem::replace(&mut state.log, new);
+        disk.backlog().notify();
+        self.state.disk.store(disk.clone());
+        state.disk = disk;
+        state.checkpointed_start = checkpointed_start;
         Ok(true)
     }
 }
@@ -112,7 +88,7 @@ fn copy_remainder(new: &mut PartitionLog, old: &PartitionLog) -> klamm_log::Resu
     Ok(new.log_end_offset() == old.log_end_offset())
 }
 
-/// The maximum number of bytes copied while the partition is locked.
+/// The maximum number of bytes copied while appends wait.
 const REMAINDER_BYTES_MAX: u32 = 1 << 20;
 /// A future log accepts batches of any leader epoch.
 const ANY_EPOCH: LeaderEpoch = LeaderEpoch(i32::MAX);

@@ -2,29 +2,35 @@
 
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
 use klamm_io::Monotonic;
-use klamm_log::{LogError, PartitionLog};
+use klamm_log::{BatchValidator, LogError, LogSnapshot, PartitionLog};
 use klamm_metadata::PartitionRegistration;
-use klamm_types::{LeaderEpoch, NodeId, Offset, PartitionEpoch};
-use parking_lot::{Mutex, MutexGuard};
+use klamm_types::{LeaderEpoch, NodeId, Offset, PartitionEpoch, TopicPartition};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
+use super::log_slot::LogSlot;
 use super::work_queues::{Count, Tracking, Work};
-use super::{Leader, PartitionConfig, PartitionError, ReadFrom, ReadRequest, Role};
+use super::write_queue::WriteQueue;
+use super::{Leader, PartitionConfig, PartitionError, ReadFrom, Role};
 use crate::disk_guard::DiskGuard;
 
 #[derive(Debug)]
 pub(super) struct State {
-    /// The space and latency state of the log directory's disk.
+    /// The space and the health of the log directory's disk.
     pub(super) disk: Arc<DiskGuard>,
-    /// The number of times that a future log has replaced the log. After a replacement, the old log's files may be gone.
-    pub(super) relocations: u32,
+    /// The number of jobs that have started to truncate, replace or rename segments. If it changes during a search, the search
+    /// may have read a mix of old and new files.
+    pub(super) rewrites: u32,
     /// The checkpointed log start offset, which survives a crash.
     pub(super) checkpointed_start: Offset,
-    /// The partition's log, or `None` once the log has failed, was closed, or was deleted.
-    pub(super) log: Option<PartitionLog>,
+    /// The log as of its last completed change, or `None` once the log has failed, was closed, or was deleted.
+    pub(super) log: Option<Arc<LogSnapshot>>,
+    pub(super) slot: LogSlot,
+    pub(super) writes: WriteQueue,
+    /// The validator for the current configuration, once a batch has needed it.
+    pub(super) validator: Option<Arc<BatchValidator>>,
     pub(super) role: Role,
     /// The partition epoch of the registration that the role is based on.
     pub(super) partition_epoch: PartitionEpoch,
@@ -35,13 +41,12 @@ pub(super) struct State {
     pub(super) tracking: Option<Tracking>,
 }
 
+/// The partition's mutex. It guards only memory, and is never held across a system call.
 #[derive(Debug)]
 pub(super) struct StateLock {
     state: Mutex<State>,
-    /// A copy of [`State::disk`] for threads that cannot get the lock. It changes only under the lock.
+    /// A copy of [`State::disk`] for use without the lock. It changes only under the lock.
     pub(super) disk: ArcSwap<DiskGuard>,
-    /// Whether the role or the configuration is outdated, because the disk hung during a metadata change.
-    pub(super) is_outdated: AtomicBool,
 }
 
 /// Exclusive access to a [`State`]. After a mutable access, dropping the guard updates the work queues before it releases
@@ -55,14 +60,15 @@ impl State {
     /// Returns whether the background task for `work` has anything to do for this partition.
     pub(super) fn needs(&self, work: Work) -> bool {
         let Some(log) = &self.log else { return false };
+        let status = log.status();
         match work {
-            Work::Stored => log.has_dir() || self.lag() > 0,
-            Work::TopicIdSync => log.needs_topic_id_sync(),
-            Work::Writeback => log.dirty_bytes() >= WRITEBACK_BYTES_MIN,
-            Work::TimedFlush => log.has_timed_flush(),
-            Work::Compaction => log.has_uncleaned_segments(),
-            Work::FileRemoval => log.next_removal().is_some(),
-            Work::ProducerExpiry => log.producers().can_expire(),
+            Work::Stored => status.has_dir || self.lag() > 0,
+            Work::TopicIdSync => status.needs_topic_id_sync,
+            Work::Writeback => status.dirty_bytes >= WRITEBACK_BYTES_MIN,
+            Work::TimedFlush => status.has_timed_flush,
+            Work::Compaction => status.has_uncleaned_segments,
+            Work::FileRemoval => status.has_files_to_remove,
+            Work::ProducerExpiry => status.has_expirable_producers,
             Work::LogStartCheckpoint => log.log_start_offset() > self.checkpointed_start,
             Work::Tiering => {
                 log.config().tiering.is_some() && log.log_start_offset() < log.segments().active_base_offset()
@@ -113,25 +119,75 @@ impl State {
         }
     }
 
-    pub(super) fn size_and_lag(&self) -> Option<(u64, i64)> {
-        let log = self.log.as_ref()?;
-        Some((log.size_bytes(), (log.high_watermark() - log.log_end_offset()).max(0)))
-    }
-
-    pub(super) fn log(&self) -> Result<&PartitionLog, PartitionError> {
+    pub(super) fn log(&self) -> Result<&Arc<LogSnapshot>, PartitionError> {
         self.log.as_ref().ok_or(PartitionError::Offline)
     }
 
-    pub(super) fn log_mut(&mut self) -> Result<&mut PartitionLog, PartitionError> {
-        self.log.as_mut().ok_or(PartitionError::Offline)
+    /// Returns whether a job has taken the log out of its slot.
+    pub(super) fn is_log_borrowed(&self) -> bool {
+        self.log.is_some() && self.slot.log().is_none()
     }
 
-    /// Returns a version number of the segment files. If the version changes during a search, the search may have
-    /// read a mix of old and new files.
-    pub(super) fn files_version(&self) -> (u32, Option<(u64, u64)>) {
-        let segments = self.log.as_ref().map(PartitionLog::segments);
-        let layout = segments.map(|segments| (segments.swaps(), segments.truncations()));
-        (self.relocations, layout)
+    /// Returns whether a job is running or queued.
+    pub(super) fn has_writes(&self) -> bool {
+        self.is_log_borrowed() || self.writes.is_active()
+    }
+
+    /// Returns whether this leader's own disk could be the reason why its followers lack records.
+    pub(super) fn may_delay_followers(&self) -> bool {
+        self.disk.health().is_stalled() || self.slot.is_rewriting() || self.slot.awaits_epoch_start()
+    }
+
+    /// Returns the log itself. The caller must have waited for it.
+    pub(super) fn idle_log(&self) -> Result<&PartitionLog, PartitionError> {
+        assert!(!self.is_log_borrowed(), "a job has the log");
+        self.slot.log().ok_or(PartitionError::Offline)
+    }
+
+    /// Runs `change`, which must make no system call, on the log itself. The caller must have waited for the log.
+    pub(super) fn change_idle_log<T>(
+        &mut self,
+        change: impl FnOnce(&mut PartitionLog) -> T,
+    ) -> Result<T, PartitionError> {
+        assert!(!self.is_log_borrowed(), "a job has the log");
+        let result = change(self.slot.log_mut().ok_or(PartitionError::Offline)?);
+        self.update_status();
+        Ok(result)
+    }
+
+    /// Updates the snapshot after a change of the log in its slot.
+    pub(super) fn update_status(&mut self) {
+        if let (Some(snapshot), Some(log)) = (&mut self.log, self.slot.log()) {
+            LogSnapshot::update_status(snapshot, log);
+        }
+    }
+
+    pub(super) fn batch_validator(&mut self, name: &TopicPartition) -> Result<Arc<BatchValidator>, PartitionError> {
+        let log = self.log.as_ref().ok_or(PartitionError::Offline)?;
+        let validator = self
+            .validator
+            .get_or_insert_with(|| Arc::new(log.batch_validator(name)));
+        Ok(validator.clone())
+    }
+
+    /// Fails unless the log is online and this broker has a role that `from` allows, in the requested epoch.
+    pub(super) fn check_role(&self, from: ReadFrom, requested: LeaderEpoch) -> Result<(), PartitionError> {
+        if let Role::None = self.role {
+            return Err(PartitionError::NotLeader);
+        }
+        self.log()?;
+        self.role.check_epoch(requested)?;
+        if from == ReadFrom::Leader {
+            self.role.leader()?;
+        }
+        Ok(())
+    }
+
+    /// Returns the leader's state if the log is online, and this broker has led without interruption since `epoch`.
+    pub(super) fn check_led_since(&self, epoch: LeaderEpoch) -> Result<&Leader, PartitionError> {
+        let leader = self.role.leader().ok().filter(|leader| leader.has_led_since(epoch));
+        let leader = leader.ok_or(PartitionError::NotLeader)?;
+        self.log().map(|_| leader)
     }
 
     /// Returns the ISR size needed for acks=all writes and to advance the high watermark: `min.insync.replicas`, capped
@@ -141,67 +197,26 @@ impl State {
     }
 
     /// Advances a leader's high watermark and returns whether it moved. The high watermark never passes records that a
-    /// failed log may not have on disk, or that `flush.messages` requires to be synced first.
+    /// failed log may not have on disk, or that `flush.messages` requires to be synced first. While a job has the log, the high
+    /// watermark advances when the job returns it.
     pub(super) fn advance_high_watermark(&mut self) -> bool {
-        let (Role::Leader(leader), Some(log)) = (&self.role, &self.log) else {
+        let (Role::Leader(leader), Some(log)) = (&self.role, self.slot.log()) else {
             return false;
         };
         if leader.in_sync_count() < self.in_sync_min(leader) || log.health().is_failed() {
             return false;
         }
         let reached = leader.high_watermark(log.acknowledgeable_end());
-        match (reached, &mut self.log) {
-            (Some(reached), Some(log)) if reached > log.high_watermark() => {
-                log.set_high_watermark(reached);
-                true
-            }
-            _ => false,
-        }
+        let reached = reached.filter(|reached| *reached > log.high_watermark());
+        reached.is_some_and(|reached| self.change_idle_log(|log| log.set_high_watermark(reached)).is_ok())
     }
 }
 
 impl StateLock {
-    /// Locks the state, unless another thread holds the lock for so long that it must be waiting for the disk.
-    pub(super) fn lock_unless_blocked(&self) -> Option<StateGuard<'_>> {
-        self.try_lock_for(BLOCKED_AFTER)
-    }
-
-    /// Locks the state, unless the disk hangs or starts to hang during the wait. The holder of the lock may then never
-    /// release it, and a new holder must not call the disk.
-    pub(super) fn lock_unless_hung(&self) -> Result<StateGuard<'_>, PartitionError> {
-        let is_usable =
-            |state: &StateGuard<'_>| !state.disk.latency().is_hung() && !self.is_outdated.load(Ordering::Acquire);
-        self.lock_unless_stuck()
-            .filter(is_usable)
-            .ok_or(PartitionError::Stalled)
-    }
-
-    /// Locks the state, unless the holder of the lock waits for an overdue disk call. The caller must not call the disk.
-    pub(super) fn lock_unless_stuck(&self) -> Option<StateGuard<'_>> {
-        let wait = || self.disk.load_full().latency().lock_unless_stuck(&self.state);
-        Some(StateGuard {
-            state: self.state.try_lock().or_else(wait)?,
-            may_have_changed: false,
-        })
-    }
-
-    pub(super) fn is_disk_hung(&self) -> bool {
-        self.disk.load().latency().is_hung() || self.is_outdated.load(Ordering::Acquire)
-    }
-
-    pub(super) fn try_lock_for(&self, timeout: std::time::Duration) -> Option<StateGuard<'_>> {
-        let state = self.state.try_lock_for(timeout)?;
-        Some(StateGuard {
-            state,
-            may_have_changed: false,
-        })
-    }
-
     pub(super) fn new(state: State) -> Self {
         Self {
             disk: ArcSwap::new(state.disk.clone()),
             state: Mutex::new(state),
-            is_outdated: AtomicBool::new(false),
         }
     }
 
@@ -212,38 +227,9 @@ impl StateLock {
         }
     }
 
-    /// Locks the state if this broker is the leader in the requested epoch.
-    pub(super) fn lock_as_leader(&self, requested: LeaderEpoch) -> Result<StateGuard<'_>, PartitionError> {
-        self.lock().require_role(ReadFrom::Leader, requested)
-    }
-
-    /// Like [`Self::lock_as_leader`], but fails while the disk hangs, because other partitions need the calling thread.
-    pub(super) fn lock_for_request(&self, requested: LeaderEpoch) -> Result<StateGuard<'_>, PartitionError> {
-        self.lock_unless_hung()?.require_role(ReadFrom::Leader, requested)
-    }
-
-    /// Locks the state if this broker has a role that `from` allows, in the requested epoch. Fails if the lock is stuck.
-    pub(super) fn lock_in_role(
-        &self,
-        from: ReadFrom,
-        requested: LeaderEpoch,
-    ) -> Result<StateGuard<'_>, PartitionError> {
-        let state = self.lock_unless_stuck().ok_or(PartitionError::Stalled)?;
-        state.require_role(from, requested)
-    }
-
-    /// Locks the state if this replica may serve the request in its leader epoch, and the disk does not hang.
-    pub(super) fn lock_to_read(&self, request: &ReadRequest) -> Result<StateGuard<'_>, PartitionError> {
-        self.lock_unless_hung()?
-            .require_role(request.from, request.leader_epoch)
-    }
-
     /// Returns whether the partition must stay in the queue for `work`. If not, the caller must remove it from that queue.
     pub(super) fn confirm(&self, work: Work) -> bool {
-        // All disks share the queue, which is locked during a scan, so do not wait for an append that a disk blocks.
-        let Some(mut state) = self.state.try_lock_for(BLOCKED_AFTER) else {
-            return true;
-        };
+        let mut state = self.state.lock();
         // A stored partition stays queued while it is offline, because its traffic counters must not disappear.
         let is_needed = work == Work::Stored || state.needs(work);
         let Some(tracking) = &mut state.tracking else {
@@ -257,17 +243,23 @@ impl StateLock {
 }
 
 impl StateGuard<'_> {
-    /// Fails unless the log is online and this broker has a role that `from` allows, in the requested epoch.
+    /// Like [`State::check_role`], for a reader of the snapshot. A new leader serves readers once its epoch has started.
     pub(super) fn require_role(self, from: ReadFrom, requested: LeaderEpoch) -> Result<Self, PartitionError> {
-        if let Role::None = self.role {
+        self.check_role(from, requested)?;
+        if self.slot.awaits_epoch_start() && self.role.is_leader() {
             return Err(PartitionError::NotLeader);
         }
-        self.log()?;
-        self.role.check_epoch(requested)?;
-        if from == ReadFrom::Leader {
-            self.role.leader()?;
-        }
         Ok(self)
+    }
+
+    /// Declares that the changes since the state was locked give no background task any work.
+    pub(super) fn skip_tracking(&mut self) {
+        self.may_have_changed = false;
+    }
+
+    /// Releases the lock until `condition` is notified, but for no longer than `timeout`.
+    pub(super) fn wait(&mut self, condition: &Condvar, timeout: std::time::Duration) {
+        condition.wait_for(&mut self.state, timeout);
     }
 }
 
@@ -299,4 +291,3 @@ impl Drop for StateGuard<'_> {
 
 /// The dirty bytes from which a log is written back. The kernel writes smaller amounts after its own delay.
 const WRITEBACK_BYTES_MIN: u64 = 512 << 10;
-const BLOCKED_AFTER: std::time::Duration = std::time::Duration::from_millis(20);

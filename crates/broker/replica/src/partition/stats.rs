@@ -18,7 +18,7 @@ pub struct Traffic {
     pub(crate) replicated_out: u64,
 }
 
-/// The counters of [`Traffic`]. They are outside the partition's lock, so that reading them never waits for a disk.
+/// The counters of [`Traffic`]. They are outside the partition's lock, so that counting a read does not take it.
 #[derive(Debug, Default)]
 pub struct TrafficCounters {
     messages_in: AtomicU64,
@@ -32,6 +32,10 @@ pub struct TrafficCounters {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PartitionStats {
     pub(crate) is_leader: bool,
+    /// The number of writes that have not started.
+    pub(crate) queued_writes: usize,
+    /// Whether a write waits for a stalled disk.
+    pub(crate) is_blocked: bool,
     /// The number of committed records that a follower has not fetched yet.
     pub(crate) lag: i64,
     /// `None` while the log is offline.

@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use klamm_io::time;
 use klamm_log::{
-    EpochEntry, ListedOffset, LocalTransactions, LogError, LogStartReason, LogView, PartitionLog, RemoteState,
+    EpochEntry, ListedOffset, LocalTransactions, LogError, LogSnapshot, LogStartReason, LogView, RemoteState,
 };
 use klamm_types::{LeaderEpoch, Offset, Timestamp, TopicIdPartition};
 
-use super::{Isolation, OffsetQuery, Partition, PartitionError, ReadFrom, ReadRequest, State};
+use super::{
+    Access, BorrowedLog, Isolation, LogChanges, OffsetQuery, Partition, PartitionError, ReadFrom, ReadRequest, State,
+};
 use crate::remote_tier::{RemoteError, RemoteTier, TimeQuery};
 use crate::waiting::{Event, Events, Wake};
 
@@ -34,36 +36,42 @@ impl TieredReplica {
 
     /// Returns whether some of the log's records are only in remote storage.
     pub fn has_remote_records(&self) -> bool {
-        self.0
-            .inspect_log(|log| log.log_start_offset() < log.local_start_offset())
-            == Some(true)
+        self.0.inspect(|log| log.log_start_offset() < log.local_start_offset()) == Some(true)
     }
 
     /// Returns whether `offset` is before the first record on disk.
     pub fn is_remote(&self, offset: Offset) -> bool {
-        self.0.inspect_log(|log| offset < log.local_start_offset()) == Some(true)
+        self.0.inspect(|log| offset < log.local_start_offset()) == Some(true)
     }
 
     /// Returns `None` while the log is offline.
     pub fn view(&self) -> Option<ReplicaView> {
         let state = self.0.state.lock();
-        let log = LogView::of(state.log.as_ref()?);
+        let log = LogView::of_snapshot(state.log.as_ref()?);
         Some(ReplicaView {
             checkpointed_start: state.checkpointed_start.min(log.log_start_offset),
             log,
             leader_epoch: state.role.epoch(),
-            is_leader: state.role.is_leader(),
+            is_leader: state.role.is_leader() && !state.slot.awaits_epoch_start(),
         })
     }
 
     /// Returns whether the replica has been the leader ever since `view` was taken. Its log was then not truncated.
     pub fn still_leads(&self, view: &ReplicaView) -> bool {
-        self.0.state.lock_as_leader(view.leader_epoch).is_ok()
+        self.0
+            .state
+            .lock()
+            .check_role(ReadFrom::Leader, view.leader_epoch)
+            .is_ok()
     }
 
     /// Records that remote storage has the local records below `end`, so that local retention may delete them.
     pub fn set_uploaded_end(&self, view: &ReplicaView, end: Offset) {
-        self.0.with_log(|log| view.log.set_uploaded_end(log, end));
+        let changes = LogChanges {
+            uploaded_end: Some(Box::new((view.log.clone(), end))),
+            ..LogChanges::default()
+        };
+        changes.submit(&mut self.0.state.lock());
     }
 
     /// Adds the epochs of the remote part, after the leader epoch checkpoint was lost. Blocks on disk I/O.
@@ -72,11 +80,14 @@ impl TieredReplica {
         Ok(restored.ok_or(PartitionError::Offline)??)
     }
 
-    /// Advances the log start offset if the replica still leads in the epoch of `view`.
+    /// Advances the log start offset if the replica still leads in the epoch of `view`. Blocks, so it is only for disk threads.
     pub fn advance_log_start(&self, view: &ReplicaView, offset: Offset) -> Result<(), PartitionError> {
-        let mut state = self.0.state.lock_as_leader(view.leader_epoch)?;
-        let log = state.log_mut()?;
-        log.increment_log_start_offset(offset.min(log.high_watermark()), LogStartReason::RemoteRetention)?;
+        let mut state = self
+            .0
+            .wait_for_log()
+            .require_role(ReadFrom::Leader, view.leader_epoch)?;
+        let reason = LogStartReason::RemoteRetention;
+        state.change_idle_log(|log| log.increment_log_start_offset(offset.min(log.high_watermark()), reason))??;
         drop(state);
         self.0.waiting.wake(Event::Start);
         Ok(())
@@ -84,23 +95,24 @@ impl TieredReplica {
 
     /// Makes a leader that has never had a record continue a log that was restored to remote storage. Blocks on disk I/O.
     pub fn adopt(&self, view: &ReplicaView, restored: &RemoteState) -> Result<(), PartitionError> {
-        let mut state = self.0.state.lock_as_leader(view.leader_epoch)?;
-        let log = state.log_mut()?;
+        let state = self
+            .0
+            .wait_for_log()
+            .require_role(ReadFrom::Leader, view.leader_epoch)?;
+        let mut log = BorrowedLog::take(&self.0, state, Access::Rewrite).ok_or(PartitionError::Offline)?;
         if log.log_end_offset() == Offset::ZERO {
-            let installed = restored.install(log);
-            log.assign_epoch_start_offset(view.leader_epoch, log.log_end_offset());
+            let installed = restored.install(&mut log);
+            let end = log.log_end_offset();
+            log.assign_epoch_start_offset(view.leader_epoch, end);
             installed?;
         }
-        drop(state);
-        self.0
-            .waiting
-            .wake(Events::of(&[Event::End, Event::HighWatermark, Event::Start]));
         Ok(())
     }
 
     /// Returns the aborted transactions of the local segments. May read the active segment's transaction index.
     pub fn local_transactions(&self) -> Result<LocalTransactions, PartitionError> {
-        Ok(LocalTransactions::of(self.0.state.lock().log()?)?)
+        let log = self.0.wait_for_valid_snapshot().log()?.clone();
+        Ok(LocalTransactions::of(&log)?)
     }
 
     /// Reports an error of a segment file, unless the file was merely deleted or a resource is temporarily exhausted.
@@ -182,10 +194,10 @@ pub(super) fn remote_tier(state: &State) -> Result<Arc<dyn RemoteTier>, RemoteEr
 }
 
 /// Responds to the ListOffsets queries about the boundary between remote and local storage (KIP-1005, KIP-1023).
-pub(super) fn boundary_offset(log: &PartitionLog, query: OffsetQuery) -> ListedOffset {
+pub(super) fn boundary_offset(log: &LogSnapshot, query: OffsetQuery) -> ListedOffset {
     let start = log.log_start_offset();
     let local_start = log.local_start_offset();
-    let uploaded_end = log.uploaded_end();
+    let uploaded_end = log.status().uploaded_end;
     let has_uploads = uploaded_end > Offset::ZERO;
     let offset = match query {
         OffsetQuery::EarliestLocal if start == local_start => return log.reader().earliest_offset(),

@@ -9,7 +9,7 @@ use klamm_log::TailCache;
 
 use crate::maintenance::{
     Checkpointer, Cleaner, DiskSpaceMonitor, Flusher, LogDeleter, Retention, Schedule, Scheduler, Scrubber,
-    SlowDiskMonitor, StrayCollector, TopicIdSyncer, WritebackPacer,
+    StrayCollector, TopicIdSyncer, WritebackPacer,
 };
 
 #[derive(Debug)]
@@ -22,7 +22,6 @@ pub(super) struct Maintenance {
     pub(super) cleaner: Arc<Cleaner>,
     pub(super) scrubber: Arc<Scrubber>,
     pub(super) disk_space: Arc<DiskSpaceMonitor>,
-    pub(super) slow_disks: Arc<SlowDiskMonitor>,
     pub(super) stray_collector: Arc<StrayCollector>,
     pub(super) writeback: Arc<WritebackPacer>,
 }

@@ -6,8 +6,6 @@
 //! the next step. A partition in the table therefore always has its newest role and never coexists with the directory of an
 //! earlier topic of the same name.
 //!
-//! A partition on a hung disk is the exception: it rejects requests, and receives the newest metadata when the disk responds.
-//!
 //! Metadata from before this broker's own registration is ignored. That metadata can be older than the data on the disks,
 //! for example while the metadata log is fetched again, and acting on it would delete or truncate live logs.
 
@@ -16,33 +14,29 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_config::NodeConfig;
-use klamm_io::{TaskKind, Tasks, time, watch};
-use klamm_log::PartitionLog;
+use klamm_io::{TaskKind, time, watch};
 use klamm_metadata::{MetadataDelta, MetadataImage, PartitionRegistration, ResourceType};
 use klamm_mirror::StoredState;
 use klamm_types::{TopicPartition, Uuid};
 
 use super::ReplicaManager;
 use crate::context::TopicSettings;
-use crate::directory_removal::DeletionReason;
 use crate::log_settings::mirror_state;
 use crate::metadata_state::{DirectoryAssignment, DiskJob, MetadataProgress};
 use crate::opening::{OpenError, OpenPlan, Opening, Outcome};
 use crate::partition::Partition;
+use crate::removed_replica::RemovedReplica;
 
 /// Pending disk work.
 #[derive(Debug, Default)]
 struct DiskWork {
     /// Logs of partitions that are no longer assigned to this broker.
-    removed_logs: Vec<RemovedLog>,
+    removed_logs: Vec<RemovedReplica>,
     openings: Vec<Opening>,
     /// Whether this work retries a failed attempt and must therefore start with a backoff.
     is_retry: bool,
     settings_version: u64,
 }
-
-/// A partition that has left this broker, with its log if that is online and must be deleted.
-type RemovedLog = (TopicPartition, Option<(PartitionLog, DeletionReason)>);
 
 impl DiskWork {
     fn is_empty(&self) -> bool {
@@ -115,12 +109,6 @@ impl ReplicaManager {
         if registration.leader == self.context.node_id && self.cluster.awaits_registration() {
             return;
         }
-        if !self.defer_if_hung(partition) {
-            self.change_role(partition, registration);
-        }
-    }
-
-    fn change_role(&self, partition: &Arc<Partition>, registration: &PartitionRegistration) {
         let former_leader = partition.followed();
         // Notify the fetcher only if the leader or leader epoch changed, because a notification interrupts the fetch in
         // flight.
@@ -131,60 +119,6 @@ impl ReplicaManager {
         {
             self.fetcher_table.remove_partition(partition, former_leader);
         }
-    }
-
-    /// Returns whether changes to the partition are left to [`Self::apply_deferred`]. The caller must hold the metadata lock.
-    fn defer_if_hung(&self, partition: &Partition) -> bool {
-        if !partition.is_outdated() && !partition.is_responsive() {
-            partition.set_outdated(true);
-            self.deferred.push(partition.topic_id(), partition.name().partition);
-        }
-        partition.is_outdated()
-    }
-
-    /// Starts the task that updates outdated partitions. It stops with `tasks`.
-    pub(super) fn start_applying_deferred(self: &Arc<Self>, tasks: &Tasks) {
-        let manager = Arc::downgrade(self);
-        let deferred = self.deferred.clone();
-        let scope = tasks.clone();
-        tasks.spawn(TaskKind::MetadataPublisher, async move {
-            loop {
-                tokio::select! {
-                    biased;
-                    () = scope.cancelled() => return,
-                    () = deferred.wait() => {}
-                }
-                time::sleep(RETRY_BACKOFF).await;
-                let Some(manager) = manager.upgrade() else { return };
-                manager.apply_deferred();
-            }
-        });
-    }
-
-    /// Applies the newest configuration and role to the outdated partitions whose disks respond again.
-    fn apply_deferred(&self) {
-        let mut progress = self.metadata.lock();
-        for (topic_id, id) in self.deferred.take() {
-            let Some(partition) = self.table.identified(topic_id, id) else {
-                continue;
-            };
-            if !partition.is_responsive() || self.cluster.awaits_registration() {
-                self.deferred.push(topic_id, id);
-                continue;
-            }
-            self.configure(
-                &partition,
-                self.context.settings(&partition.name().topic, &progress.image),
-            );
-            if let Some(registration) = progress.image.topics.partition(topic_id, id) {
-                self.change_role(&partition, registration);
-            }
-            partition.set_outdated(false);
-            // Report the partition as new, so that coordinators load it and its directory assignment is checked.
-            progress.new.push(partition);
-            self.metadata.notify_new();
-        }
-        self.readiness.update(&progress);
     }
 
     /// Assumes leadership of the assigned partitions once this incarnation is registered. Older controllers change no
@@ -207,7 +141,7 @@ impl ReplicaManager {
     }
 
     /// Removes deleted and reassigned partitions from the table and ends their roles.
-    fn remove_unassigned(&self, delta: &MetadataDelta, progress: &mut MetadataProgress) -> Vec<RemovedLog> {
+    fn remove_unassigned(&self, delta: &MetadataDelta, progress: &mut MetadataProgress) -> Vec<RemovedReplica> {
         let mut removed_logs = Vec::new();
         let mut change = self.table.change();
         for topic in delta.deleted_topics() {
@@ -226,27 +160,20 @@ impl ReplicaManager {
         }
         change.publish();
         let resign = |partition: Arc<Partition>| {
-            let job = DiskJob::Remove(partition.directory_id());
-            progress.busy.insert(partition.name().clone(), job);
+            progress.busy.insert(partition.name().clone(), DiskJob::Remove);
             self.past_traffic.lock().add(partition.traffic().snapshot());
-            let move_logs = self.move_table.remove_and_take_logs(&partition);
             let leader = partition.followed();
-            let logs = std::iter::once(partition.resign()).chain(move_logs.into_iter().map(Some));
-            let logs: Vec<_> = logs
-                .map(|log| self.removed_log(&partition, log, &progress.image))
-                .collect();
+            let removed = self.resign(&partition, &progress.image);
             if let Some(leader) = leader {
                 self.fetcher_table.remove_partition(&partition, leader);
             }
-            logs
+            removed
         };
-        removed_logs.into_iter().flat_map(resign).collect()
+        removed_logs.into_iter().map(resign).collect()
     }
 
-    fn removed_log(&self, partition: &Partition, log: Option<PartitionLog>, image: &MetadataImage) -> RemovedLog {
-        let replica = (partition.topic_id(), partition.name().partition);
-        let reason = DeletionReason::of_former_replica(image, replica, self.context.node_id);
-        (partition.name().clone(), log.zip(reason))
+    fn resign(&self, partition: &Arc<Partition>, image: &MetadataImage) -> RemovedReplica {
+        RemovedReplica::new(partition, self.move_table.end(partition), image, self.context.node_id)
     }
 
     /// Plans to open those partitions in `names` that are assigned to this broker and have no disk work in progress.
@@ -272,7 +199,7 @@ impl ReplicaManager {
             };
             let opening = progress.busy.values().filter_map(|job| match job {
                 DiskJob::Open(directory) | DiskJob::Retry(directory) => Some(directory),
-                DiskJob::Remove(_) | DiskJob::StrayCheck => None,
+                DiskJob::Remove | DiskJob::StrayCheck => None,
             });
             match openings.add(name.clone(), topic_id, registration, opening) {
                 Some(directory) => drop(progress.busy.insert(name, DiskJob::Open(directory))),
@@ -327,11 +254,8 @@ impl ReplicaManager {
 
     /// Performs the disk work and returns any follow-up work, because the metadata may have changed in the meantime.
     async fn run_disk_work(&self, work: DiskWork) -> DiskWork {
-        let (names, logs): (Vec<TopicPartition>, Vec<_>) = work.removed_logs.into_iter().unzip();
-        let logs: Vec<_> = logs.into_iter().flatten().collect();
-        if !logs.is_empty() {
-            self.maintenance.deleter.delete_logs_async(logs).await;
-        }
+        let names = work.removed_logs.iter().map(|removed| removed.name().clone()).collect();
+        RemovedReplica::delete_logs(work.removed_logs, &self.maintenance.deleter, &self.context.io).await;
         if work.is_retry {
             time::sleep(RETRY_BACKOFF).await;
         }
@@ -376,7 +300,7 @@ impl ReplicaManager {
                     if let Some(directory) = self.directories.get(partition.directory_id()) {
                         directory.clear_startup_state(&name);
                     }
-                    removed_logs.push(self.removed_log(&partition, partition.resign(), &progress.image));
+                    removed_logs.push(self.resign(&partition, &progress.image));
                 }
                 (Err(OpenError::Failed), Some(_)) => {
                     progress.busy.remove(&name);
@@ -448,7 +372,7 @@ impl ReplicaManager {
             directory.clear_startup_state(partition.name());
             if !directory.is_online() {
                 // The directory failed before this partition was in the table.
-                drop(partition.take_log());
+                partition.go_offline();
                 self.failures.stop_fetching(partition);
             }
         }
@@ -522,9 +446,7 @@ impl ReplicaManager {
         for topic_partitions in partitions.chunk_by(|a, b| a.topic_id() == b.topic_id()) {
             let settings = self.context.settings(&topic_partitions[0].name().topic, image);
             for partition in topic_partitions {
-                if !self.defer_if_hung(partition) {
-                    self.configure(partition, settings.clone());
-                }
+                self.configure(partition, settings.clone());
             }
         }
     }
@@ -537,5 +459,5 @@ impl ReplicaManager {
     }
 }
 
-/// The backoff before reopening logs that lacked a file descriptor or disk space, and before checking a hung disk again.
+/// The backoff before reopening logs that lacked a file descriptor or disk space.
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);

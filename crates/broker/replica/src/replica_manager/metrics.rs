@@ -10,7 +10,6 @@ use crate::isr::IsrTracker;
 use crate::log_directories::LogDirectories;
 use crate::moves::DirectoryMoves;
 use crate::partition::{Count, Partition, Traffic, Work, WorkQueues};
-use crate::write_latency::STALL_THRESHOLD;
 
 impl Collect for ReplicaManager {
     fn collect(&self, samples: &mut Vec<Sample>) {
@@ -55,16 +54,18 @@ impl Collect for ReplicaManager {
         ] {
             samples.push(Sample::counter(metric, Vec::new(), count));
         }
-        // A metadata change holds its lock while it waits for a partition.
-        if let Some(count) = self.metadata.busy_count(STALL_THRESHOLD) {
-            samples.push(Sample::count(&BUSY_PARTITIONS, Vec::new(), count));
-        }
+        samples.push(Sample::count(
+            &BUSY_PARTITIONS,
+            Vec::new(),
+            self.metadata.lock().busy_count(),
+        ));
     }
 }
 
-/// Collects the traffic metrics, and the metrics of the logs that no disk blocks. Returns the largest follower lag.
+/// Collects the traffic metrics, and the metrics of the logs. Returns the largest follower lag.
 fn collect_partitions(manager: &ReplicaManager, samples: &mut Vec<Sample>) -> i64 {
     let mut blocked = 0_usize;
+    let mut queued_writes = 0_usize;
     let work = &manager.context.work;
     let mut lag_max = 0;
     let mut topics: BTreeMap<TopicName, Traffic> = BTreeMap::new();
@@ -73,16 +74,9 @@ fn collect_partitions(manager: &ReplicaManager, samples: &mut Vec<Sample>) -> i6
             .entry(partition.name().topic.clone())
             .or_default()
             .add(partition.traffic().snapshot());
-        // Wait less after the first timeout, because a hung disk blocks one partition per thread.
-        let timeout = if blocked == 0 {
-            STALL_THRESHOLD
-        } else {
-            STALL_THRESHOLD / 10
-        };
-        let Some(stats) = partition.stats(timeout) else {
-            blocked += 1;
-            continue;
-        };
+        let stats = partition.stats();
+        blocked += usize::from(stats.is_blocked);
+        queued_writes += stats.queued_writes;
         lag_max = lag_max.max(stats.lag);
         if let Some(log) = stats.log {
             let labels = partition_labels(partition);
@@ -97,6 +91,7 @@ fn collect_partitions(manager: &ReplicaManager, samples: &mut Vec<Sample>) -> i6
         }
     }
     samples.push(Sample::count(&BLOCKED_PARTITIONS, Vec::new(), blocked));
+    samples.push(Sample::count(&QUEUED_WRITES, Vec::new(), queued_writes));
     let mut all = *manager.past_traffic.lock();
     topics.values().for_each(|traffic| all.add(*traffic));
     collect_traffic(all, &Vec::new(), samples);
@@ -123,7 +118,7 @@ fn collect_directories(directories: &LogDirectories, moves: &DirectoryMoves, sam
     }
     for directory in directories.online() {
         let labels = vec![("logDirectory", directory.log_dir().path().display().to_string())];
-        let hang_seconds = directory.disk_guard().latency().hung_for().as_secs();
+        let hang_seconds = directory.disk_guard().health().hung_for().as_secs();
         samples.push(Sample::gauge(
             &HANG,
             labels.clone(),
@@ -265,7 +260,8 @@ metrics! {
         "Partitions whose logs are being opened, renamed or located on disk";
     HANG "klamm_log_directory_hang_seconds" None, "Seconds for which a write to the log directory has been overdue";
     BLOCKED_PARTITIONS "klamm_replica_blocked_partitions" None,
-        "Partitions whose metrics are missing from this scrape because they wait for a disk";
+        "Partitions with a write that waits for a stalled disk";
+    QUEUED_WRITES "klamm_replica_queued_writes" None, "Writes that wait for an earlier write or for a writer thread";
     UNCLEANABLE "kafka_log_logcleanermanager_uncleanable_partitions_count"
         Some("kafka.log:type=LogCleanerManager,name=uncleanable-partitions-count"),
         "Compacted partitions that cannot be cleaned";

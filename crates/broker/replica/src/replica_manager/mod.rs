@@ -8,7 +8,7 @@ mod metadata;
 mod metrics;
 mod wiring;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -33,12 +33,12 @@ use crate::fetcher_table::FetcherTable;
 use crate::isr::IsrTracker;
 use crate::loading::LoadingStatus;
 use crate::log_directories::LogDirectories;
-use crate::maintenance::{Scheduler, StrayUsage};
+use crate::maintenance::{Scheduler, StrayUsage, start_disk_watchdogs};
 use crate::metadata_state::MetadataState;
 use crate::move_table::MoveTable;
 use crate::moves::DirectoryMoves;
 use crate::opening::LogOpener;
-use crate::partition::{Partition, PartitionError, PartitionQueue, Traffic, Work};
+use crate::partition::{Count, Partition, PartitionError, Traffic, Work};
 use crate::readiness::Readiness;
 use crate::remote_tier::RemoteTier;
 use crate::strays::StrayDirectories;
@@ -66,8 +66,6 @@ pub struct ReplicaManager {
     assignments: Arc<DirectoryAssignments>,
     fetchers: Arc<Fetchers>,
     isr: Arc<IsrTracker>,
-    /// The partitions whose metadata changes wait for a hung disk, each listed once.
-    deferred: Arc<PartitionQueue>,
     /// The accumulated traffic of removed partitions.
     past_traffic: Mutex<Traffic>,
 }
@@ -102,6 +100,10 @@ impl ReplicaManager {
 
     pub fn partitions_count(&self) -> usize {
         self.table.partitions_count()
+    }
+
+    pub fn leaders_count(&self) -> usize {
+        self.context.work.count(Count::Leaders)
     }
 
     /// Returns the named partitions that are hosted here, in the given order.
@@ -219,6 +221,13 @@ impl ReplicaManager {
         self.maintenance.checkpointer.checkpoint_log_starts()
     }
 
+    /// Checkpoints the log start offsets in `directories`, and waits for slow disks. Returns the directories that are full, or
+    /// where the file could not be opened.
+    pub async fn checkpoint_log_starts_in(&self, directories: BTreeSet<Uuid>) -> BTreeSet<Uuid> {
+        let checkpointer = &self.maintenance.checkpointer;
+        checkpointer.wait_for_log_starts(&self.context.io, directories).await
+    }
+
     /// Returns the broker epoch to present at registration, or `None` unless the last shutdown was clean (KIP-966).
     pub fn previous_broker_epoch(&self) -> Option<BrokerEpoch> {
         self.directories.previous_broker_epoch()
@@ -254,17 +263,15 @@ impl ReplicaManager {
             .start(tasks, move |follower| fetchers.fetch(follower));
         maintenance.flusher.start_group_commits(tasks, self.directories.all());
         self.moves.start(tasks);
-        self.start_applying_deferred(tasks);
         maintenance.cleaner.start(tasks, config);
         maintenance.scrubber.start(tasks);
-        maintenance.slow_disks.start(tasks);
         maintenance.stray_collector.start(tasks);
         maintenance.writeback.start(tasks);
     }
 
-    /// Starts the tasks that detect hung disks. Call it on a thread that never waits for a disk or a partition.
+    /// Starts the tasks that detect hung disks. Call it on a thread that never waits for a disk.
     pub fn start_disk_watchdogs(&self, tasks: &Tasks) {
-        self.maintenance.slow_disks.start_watchdogs(tasks);
+        start_disk_watchdogs(&self.context, self.directories.all(), tasks);
     }
 
     /// Creates the broker's only [`DiskFailover`], which suspends a disk once a write has been overdue for `timeout`.
@@ -281,15 +288,14 @@ impl ReplicaManager {
     /// Returns the duration of the longest current hang of a disk, or zero if no disk hangs. Takes no lock.
     pub fn longest_disk_hang(&self) -> Duration {
         let directories = self.directories.all().iter();
-        let hangs = directories.map(|directory| directory.disk_guard().latency().hung_for());
+        let hangs = directories.map(|directory| directory.disk_guard().health().hung_for());
         hangs.max().unwrap_or_default()
     }
 
     /// Returns the log directories whose disks have been hanging long enough to be reported. Takes no lock.
     pub fn hung_directories(&self) -> Vec<Arc<Directory>> {
-        const REPORTED_HANG: Duration = Duration::from_secs(5);
         let directories = self.directories.all().iter();
-        let hung = directories.filter(|directory| directory.disk_guard().latency().hung_for() >= REPORTED_HANG);
+        let hung = directories.filter(|directory| directory.has_lasting_hang());
         hung.cloned().collect()
     }
 
@@ -347,12 +353,12 @@ impl ReplicaManager {
     }
 
     /// Resigns the leadership of all partitions. Call this when the controller has elected other leaders but that metadata
-    /// has not arrived yet. Blocks if a partition's disk is slow, but resigns the other partitions in the meantime.
+    /// has not arrived yet.
     pub fn resign_leaderships(&self) {
-        let mut remaining = self.table.all();
-        while !remaining.is_empty() {
-            remaining.retain(|partition| !partition.try_resign_leadership());
-        }
+        self.table
+            .all()
+            .iter()
+            .for_each(|partition| partition.resign_leadership());
     }
 
     /// Closes all logs and writes the clean-shutdown marker in each log directory that has not failed.

@@ -21,8 +21,8 @@ use crate::isr::IsrTracker;
 use crate::loading::LoadingStatus;
 use crate::log_directories::LogDirectories;
 use crate::maintenance::{
-    Checkpointer, Cleaner, DiskSpaceMonitor, Flusher, LogDeleter, Retention, Scrubber, SegmentRepairer,
-    SlowDiskMonitor, StrayCollector, TopicIdSyncer, WritebackPacer,
+    Checkpointer, Cleaner, DiskSpaceMonitor, Flusher, LogDeleter, Retention, Scrubber, SegmentRepairer, StrayCollector,
+    TopicIdSyncer, WritebackPacer,
 };
 use crate::metadata_state::MetadataState;
 use crate::move_table::MoveTable;
@@ -94,7 +94,6 @@ pub(super) fn build_manager(context: Arc<BrokerContext>, directories: Vec<Arc<Di
             failures,
         ),
         isr: IsrTracker::new(context, table, cluster, throttles),
-        deferred: Arc::default(),
         context: shared.context,
         table: shared.table,
         directories: shared.directories,
@@ -131,7 +130,7 @@ impl SharedState {
                 &fetcher_table,
                 &corrupt_segments,
             ),
-            readiness: Readiness::new(&table, &directories, &metadata),
+            readiness: Readiness::new(&table),
             cluster: ClusterView::new(&context),
             throttles: Arc::new(Throttles::new(&context.config())),
             flush_queue: Arc::default(),
@@ -173,7 +172,6 @@ impl SharedState {
             scrubber: Scrubber::new(context, table, &self.corrupt_segments, &repairer, failures),
             topic_ids: TopicIdSyncer::new(context, directories, failures),
             disk_space: DiskSpaceMonitor::new(context, directories, &retention, &deleter, failures),
-            slow_disks: SlowDiskMonitor::new(context, directories, &self.readiness),
             stray_collector: StrayCollector::new(context, directories, &self.metadata, &self.cluster, &deleter),
             writeback: WritebackPacer::new(context, directories, failures),
             checkpointer,

@@ -19,7 +19,7 @@ use klamm_replica::{AppendResult, Commit, Isolation, OffsetQuery, Partition, Par
 use klamm_types::{LeaderEpoch, NodeId, Offset, PartitionId, Uuid};
 
 use crate::fixture::{
-    CLIENT_APPEND, build_batch, create_manager, directory, initial_image, node_config, partition_record,
+    CLIENT_APPEND, WriteNow, build_batch, create_manager, directory, initial_image, node_config, partition_record,
     topic_config_record, topic_id, topic_records,
 };
 
@@ -152,7 +152,7 @@ impl Cluster {
 
     pub(crate) fn append(&self, leader: i32, values: &[&str]) -> Result<AppendResult, PartitionError> {
         self.partition(leader)
-            .append(&mut build_batch(BatchSpec::default(), values), CLIENT_APPEND)
+            .write(&mut build_batch(BatchSpec::default(), values)[..], CLIENT_APPEND)
     }
 
     /// Appends, waits until the records are committed, and returns the elapsed time.

@@ -63,11 +63,6 @@ impl OpenBatch {
         u64::try_from(self.builder.records_count()).unwrap_or(0)
     }
 
-    /// Returns the uncompressed size of the batch.
-    pub(super) fn size_bytes(&self) -> usize {
-        self.builder.uncompressed_size_bytes()
-    }
-
     /// Returns whether records with an uncompressed size of `size_bytes_max` fit in the batch. An empty batch accepts any
     /// size, and relies on the log to reject oversized records.
     pub(super) fn has_space_for(&self, size_bytes_max: usize) -> bool {

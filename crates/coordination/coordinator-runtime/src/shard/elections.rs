@@ -20,9 +20,7 @@ impl<M: ShardMachine> Shards<M> {
             match (change.after, replica) {
                 // The local replica becomes the leader only once the broker is registered. `load_opened_partitions` loads
                 // the partitions whose replica is not the leader yet.
-                (Some(after), Some(partition))
-                    if after.leader == replicas.node_id() && is_current_leader(&partition) =>
-                {
+                (Some(after), Some(partition)) if after.leader == replicas.node_id() && partition.is_leader() => {
                     self.lead(partition, after.leader_epoch).await;
                 }
                 _ => self.resign(change.partition).await,
@@ -33,14 +31,9 @@ impl<M: ShardMachine> Shards<M> {
     /// Loads the coordinator partitions whose logs were not yet open when the metadata made this broker their leader.
     pub async fn load_opened_partitions(&self, opened: &[Arc<Partition>]) {
         let is_leader_of_topic =
-            |partition: &&Arc<Partition>| partition.name().topic.as_str() == M::TOPIC && is_current_leader(partition);
+            |partition: &&Arc<Partition>| partition.name().topic.as_str() == M::TOPIC && partition.is_leader();
         for partition in opened.iter().filter(is_leader_of_topic) {
             self.lead(partition.clone(), partition.leader_epoch()).await;
         }
     }
-}
-
-/// An outdated replica may be locked by a hung disk. It is reported as opened once it has its newest role.
-fn is_current_leader(partition: &Partition) -> bool {
-    !partition.is_outdated() && partition.is_leader()
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use klamm_protocol::EncodeError;
 use klamm_replica::PartitionError;
+use klamm_types::Offset;
 
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ShardError {
@@ -28,6 +29,11 @@ pub enum ShardError {
 }
 
 impl ShardError {
+    /// Returns the retriable error of a call that depended on a batch at `offset`, which another call failed to write.
+    pub(super) fn rolled_back(offset: Offset) -> Self {
+        Self::Append(Arc::new(PartitionError::UnexpectedLogEnd(offset)))
+    }
+
     /// Returns whether retrying the call on the same coordinator may succeed.
     pub(crate) fn is_retriable(&self) -> bool {
         matches!(self, Self::Append(_) | Self::TimedOut)

@@ -84,6 +84,8 @@ pub(super) async fn load<M: ShardMachine>(
     machine: M,
     step_bytes_max: u32,
 ) -> Result<LoadedMachine<M>, LoadError> {
+    // A write of the previous shard may still be running.
+    partition.wait_for_writes().result().await?;
     let start = partition.log_start_offset().ok_or(PartitionError::Offline)?;
     let mut loaded = LoadedMachine {
         machine,
@@ -129,7 +131,7 @@ fn load_step<M: ShardMachine>(
 }
 
 fn read<M: ShardMachine>(partition: &Partition, from: Offset, max_bytes: u32) -> Result<Chunk<M::Record>, LoadError> {
-    let read = partition.read(ReadRequest::new(from, max_bytes, Isolation::Replica))?;
+    let read = partition.read_blocking(ReadRequest::new(from, max_bytes, Isolation::Replica))?;
     let mut chunk = Chunk {
         records: Vec::new(),
         next_offset: from,

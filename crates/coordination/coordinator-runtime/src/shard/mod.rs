@@ -22,9 +22,11 @@ mod loader;
 mod machine_metrics;
 mod metrics;
 mod partition_shard;
+mod pending_responses;
 mod shard_set;
 mod shards;
 mod sync;
+mod unwritten_batches;
 mod worker;
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Runs the state machine of one partition: handles calls, replays and appends their records, responds once those are
 //! committed, and rolls back what could not be appended.
 //!
-//! Invariants: the machine has replayed exactly the log plus the open batch; no call completes before all earlier
+//! Invariants: the machine has replayed exactly the log, the unwritten batches and the open batch; no call completes before all earlier
 //! records are committed; each call completes once, with a response or an error. A shard in which an assertion failed
 //! is reloaded.
 
@@ -17,7 +17,6 @@ use klamm_records::Compression;
 use klamm_records::control::EndTransactionMarker;
 use klamm_replica::{Append, Events, ParkGuard, Partition, PartitionError, Submission, Wake};
 use klamm_types::{LeaderEpoch, NodeId, Offset, Timestamp};
-use tokio::sync::oneshot;
 
 use super::batch::OpenBatch;
 use super::contract::{CoordinatorEpoch, Delivery, EndOfTransaction, Outbox, ShardMachine, Ticket, Writer};
@@ -26,8 +25,8 @@ use super::error::ShardError;
 use super::loader::LoadedMachine;
 use super::machine_metrics::MetricValue;
 use super::metrics::ShardMetrics;
-
-pub(super) type Reply<A> = oneshot::Sender<Result<A, ShardError>>;
+use super::pending_responses::{PendingResponses, Reply, fail, send};
+use super::unwritten_batches::{BatchInfo, FailedBatch, UnwrittenBatches};
 
 /// The state machine of one partition whose log has been replayed, with the calls that wait for a response.
 pub(super) struct PartitionShard<M: ShardMachine> {
@@ -41,8 +40,9 @@ pub(super) struct PartitionShard<M: ShardMachine> {
     encoded: EncodedRecords,
     /// Responses whose records are in the open batch.
     open: Vec<PendingResponses<M::CallResponse>>,
-    /// Responses whose records are appended but not committed, in log order.
-    uncommitted: VecDeque<PendingResponses<M::CallResponse>>,
+    unwritten: UnwrittenBatches<M::CallResponse>,
+    /// Responses whose records are written but not committed, in log order, each with the time by which they must be.
+    uncommitted: VecDeque<(Monotonic, PendingResponses<M::CallResponse>)>,
     /// The committed offset as known to the machine.
     committed: Offset,
     /// Messages to other nodes, ordered by the offset that must be committed before they are sent.
@@ -51,7 +51,7 @@ pub(super) struct PartitionShard<M: ShardMachine> {
     /// The parked calls, whose responses a later decision will deliver.
     parked: BTreeMap<Ticket, Reply<M::CallResponse>>,
     next_ticket: u64,
-    /// The subscription to high watermark changes, present while records are uncommitted.
+    /// The subscription to writes and high watermark changes, present while records are uncommitted.
     subscription: Option<ParkGuard>,
     /// Whether the shard is being modified. If the flag is already set when a modification starts, a panic interrupted the
     /// previous modification.
@@ -78,15 +78,6 @@ pub(super) struct ShardSettings {
 /// An error indicating that the shard's state no longer matches its log, so the shard must be reloaded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct OutOfSync;
-
-/// Responses that are sent once all records before the offset `end` are committed.
-struct PendingResponses<A> {
-    end: Offset,
-    /// The time by which the records must be committed. The deadline is set when the records are appended.
-    deadline: Option<Monotonic>,
-    direct: Option<(Reply<A>, A)>,
-    completed: Vec<(Reply<A>, A)>,
-}
 
 /// The current time on each clock.
 #[derive(Clone, Copy, Debug)]
@@ -118,6 +109,7 @@ impl<M: ShardMachine> PartitionShard<M> {
             is_torn: false,
             encoded: EncodedRecords::default(),
             open: Vec::new(),
+            unwritten: UnwrittenBatches::new(),
             uncommitted: VecDeque::new(),
             committed,
             outgoing: VecDeque::new(),
@@ -159,15 +151,17 @@ impl<M: ShardMachine> PartitionShard<M> {
         Some(self.not_before.map_or(deadline, |at| at.max(deadline)))
     }
 
-    /// Returns whether a call needs much CPU time, or may cause a segment roll that syncs.
+    /// Returns whether a call needs much CPU time.
     pub(super) fn is_expensive(&self, now: Now, call: &M::Call) -> bool {
-        // A call may append two batches: the open one and its own.
-        let bytes = self.batch.size_bytes() + CALL_BYTES_ESTIMATE;
-        self.machine.is_expensive(now.wall, call) || self.partition.growth_may_sync(2, bytes, now.system)
+        self.machine.is_expensive(now.wall, call)
     }
 
     /// Handles a call. Its records stay in the open batch until [`Self::append`].
     pub(super) fn call(&mut self, now: Now, call: M::Call, reply: Reply<M::CallResponse>) -> Result<(), OutOfSync> {
+        if self.unwritten.is_full() {
+            send(reply, Err(ShardError::TimedOut));
+            return Ok(());
+        }
         let ticket = Ticket(self.next_ticket);
         self.next_ticket += 1;
         self.modify(|shard| {
@@ -212,11 +206,19 @@ impl<M: ShardMachine> PartitionShard<M> {
             transaction_version: marker.transaction_version,
             ..APPEND
         };
-        let offset = match self.partition.append(&mut bytes, append) {
-            Ok(appended) => appended.info.first_offset,
-            Err(error) => return Ok(Err(ShardError::Append(Arc::new(error)))),
+        let offset = self.batch.base_offset();
+        let info = BatchInfo {
+            base_offset: offset,
+            is_transactional: true,
+            needs_reload: false,
         };
-        self.check_offset(offset, self.batch.base_offset())?;
+        let batch = Submission::from(bytes.as_mut_slice());
+        self.unwritten
+            .submit(&self.partition, (batch, append), info, Vec::new());
+        if !self.collect_writes(now)? {
+            return Ok(Err(self.failure.take().unwrap_or(ShardError::NotCoordinator)));
+        }
+        self.unwritten.mark_as_replayed_marker();
         self.machine.replay_end_of_transaction(offset, end);
         self.batch.restart_at(offset + 1);
         Ok(Ok(()))
@@ -346,7 +348,6 @@ impl<M: ShardMachine> PartitionShard<M> {
         if direct.is_some() || !completed.is_empty() {
             self.open.push(PendingResponses {
                 end: self.batch.next_offset(),
-                deadline: None,
                 direct,
                 completed,
             });
@@ -388,12 +389,13 @@ impl<M: ShardMachine> PartitionShard<M> {
         self.outgoing.truncate(retained);
     }
 
-    /// Appends the open batch. If the append fails, rolls the batch back, fails the calls that wait for it, and returns
-    /// `false`.
+    /// Submits the open batch, and sends the responses whose records are committed. Returns `false` if this batch or an earlier
+    /// one has failed and was rolled back.
     fn append_batch(&mut self, now: Now) -> Result<bool, OutOfSync> {
-        let deadline = now.monotonic.plus(self.settings.commit_timeout);
         let records_count = self.batch.records_count();
-        let is_torn = std::mem::take(&mut self.is_torn);
+        // If a decision was split across batches, a rollback would leave its earlier records in the log but lose its outgoing
+        // messages. A reload recreates those messages.
+        let needs_reload = std::mem::take(&mut self.is_torn);
         if records_count > 0 {
             let transaction = self.batch.transaction();
             let (base_offset, mut bytes) = self.batch.take();
@@ -401,49 +403,70 @@ impl<M: ShardMachine> PartitionShard<M> {
                 verification: transaction.and_then(|transaction| transaction.verification),
                 ..Submission::from(bytes.as_mut_slice())
             };
-            let appended = match self.partition.append_one(batch, APPEND) {
-                Ok(appended) => appended,
-                Err(error) => {
-                    self.roll_back(now, base_offset, error, transaction.is_some());
-                    // If the decision was split across batches, its earlier records are in the log but its outgoing
-                    // messages are now lost. Reload the shard to recreate those messages.
-                    return if is_torn { Err(OutOfSync) } else { Ok(false) };
-                }
+            let info = BatchInfo {
+                base_offset,
+                is_transactional: transaction.is_some(),
+                needs_reload,
             };
-            self.check_offset(appended.info.first_offset, base_offset)?;
+            let responses = std::mem::take(&mut self.open);
+            self.unwritten.submit(&self.partition, (batch, APPEND), info, responses);
             self.settings.metrics.batch_records.record(records_count);
         }
-        if self.committed < self.batch.base_offset() {
+        self.unwritten.attach(&mut self.open);
+        let is_written = self.collect_writes(now)?;
+        let deadline = now.monotonic.plus(self.settings.commit_timeout);
+        self.uncommitted
+            .extend(self.open.drain(..).map(|pending| (deadline, pending)));
+        if self.is_uncommitted() {
             self.commit();
         }
-        for pending in self.open.drain(..) {
-            if self.uncommitted.is_empty() && pending.end <= self.committed {
-                pending.send_all();
-                continue;
-            }
-            self.uncommitted.push_back(PendingResponses {
-                deadline: Some(deadline),
-                ..pending
-            });
-        }
-        self.send_committed();
-        Ok(true)
+        self.respond_to_committed();
+        Ok(is_written)
     }
 
-    fn check_offset(&self, appended: Offset, expected: Offset) -> Result<(), OutOfSync> {
-        if appended == expected {
-            return Ok(());
+    /// Processes the results of the finished writes. Returns `false` if one has failed and was rolled back. The commit timeout
+    /// starts only now, because it limits the wait for the followers and not for the local disk.
+    fn collect_writes(&mut self, now: Now) -> Result<bool, OutOfSync> {
+        let deadline = now.monotonic.plus(self.settings.commit_timeout);
+        let mut newest_error = None;
+        loop {
+            match self.unwritten.pop_written() {
+                Ok(Some(mut responses)) => {
+                    self.uncommitted
+                        .extend(responses.drain(..).map(|pending| (deadline, pending)));
+                    if self.open.is_empty() {
+                        // Reuse the allocation.
+                        self.open = responses;
+                    }
+                }
+                Ok(None) if self.unwritten.is_empty() || self.subscription.is_some() => break,
+                Ok(None) => self.subscribe(),
+                Err(FailedBatch { error, .. }) if matches!(*error, PartitionError::UnexpectedLogEnd(_)) => {
+                    tracing::error!(coordinator = M::NAME, partition = %self.partition.name(), %error,
+                        "another writer has appended to the coordinator's log; reloading the partition");
+                    return Err(OutOfSync);
+                }
+                Err(failed) if failed.info.needs_reload => return Err(OutOfSync),
+                Err(failed) => {
+                    self.roll_back(now, &failed);
+                    newest_error.get_or_insert(failed.newest_error);
+                }
+            }
         }
-        tracing::error!(coordinator = M::NAME, partition = %self.partition.name(), expected = expected.0,
-            appended = appended.0, "unexpected append offset in the coordinator's log; reloading the partition");
-        Err(OutOfSync)
+        self.failure = newest_error;
+        Ok(self.failure.is_none())
+    }
+
+    fn subscribe(&mut self) {
+        self.subscription = Some(self.partition.park(&self.settings.wake, Events::OF_QUEUED_COMMIT));
     }
 
     /// Rolls back a failed append. The failure of a transactional batch is not logged or counted, because the cause may
     /// simply be a fenced producer.
-    fn roll_back(&mut self, now: Now, base_offset: Offset, error: PartitionError, is_transactional: bool) {
-        if !is_transactional {
-            tracing::warn!(coordinator = M::NAME, partition = %self.partition.name(), %error,
+    fn roll_back(&mut self, now: Now, failed: &FailedBatch) {
+        let base_offset = failed.info.base_offset;
+        if !failed.info.is_transactional {
+            tracing::warn!(coordinator = M::NAME, partition = %self.partition.name(), error = %failed.error,
                 "cannot append records to the coordinator's log");
             self.settings.metrics.appends_failed.add(1);
             self.not_before = Some(now.wall.plus_ms(RETRY_MS));
@@ -456,9 +479,6 @@ impl<M: ShardMachine> PartitionShard<M> {
         }
         self.batch.restart_at(base_offset);
         self.outgoing.retain(|(end, _)| *end <= base_offset);
-        let error = ShardError::Append(Arc::new(error));
-        fail(self.open.drain(..), &error);
-        self.failure = Some(error);
     }
 
     /// Advances the committed offset to the high watermark, and sends the responses whose records are now committed.
@@ -470,16 +490,16 @@ impl<M: ShardMachine> PartitionShard<M> {
         };
         let end = self.batch.base_offset();
         if high_watermark < end && self.subscription.is_none() {
-            self.subscription = Some(self.partition.park(&self.settings.wake, Events::OF_COMMIT));
+            self.subscribe();
             high_watermark = self
                 .partition
                 .high_watermark_under(self.leader_epoch)
                 .unwrap_or(high_watermark);
         }
-        if high_watermark >= end {
+        if high_watermark >= end && self.unwritten.is_empty() {
             self.subscription = None;
         }
-        let committed = high_watermark.min(end);
+        let committed = high_watermark.min(self.unwritten.first_offset().unwrap_or(end));
         if committed > self.committed {
             self.committed = committed;
             self.machine.commit(committed);
@@ -488,14 +508,10 @@ impl<M: ShardMachine> PartitionShard<M> {
     }
 
     fn respond_to_committed(&mut self) {
-        while self
+        while let Some((_, pending)) = self
             .uncommitted
-            .front()
-            .is_some_and(|pending| pending.end <= self.committed)
+            .pop_front_if(|(_, pending)| pending.end <= self.committed)
         {
-            let Some(pending) = self.uncommitted.pop_front() else {
-                break;
-            };
             pending.send_all();
         }
         self.send_committed();
@@ -519,13 +535,16 @@ impl<M: ShardMachine> PartitionShard<M> {
 
     /// Returns the earliest commit deadline.
     pub(super) fn next_timeout(&self) -> Option<Monotonic> {
-        self.uncommitted.front().and_then(|pending| pending.deadline)
+        self.uncommitted.front().map(|(deadline, _)| *deadline)
     }
 
     /// Fails the calls whose commit deadline has passed. Their records stay in the log.
     pub(super) fn time_out(&mut self, now: Monotonic) {
         while self.next_timeout().is_some_and(|deadline| deadline <= now) {
-            fail(self.uncommitted.pop_front().into_iter(), &ShardError::TimedOut);
+            fail(
+                self.uncommitted.pop_front().map(|(_, pending)| pending),
+                &ShardError::TimedOut,
+            );
         }
     }
 
@@ -538,6 +557,10 @@ impl<M: ShardMachine> PartitionShard<M> {
         !self.batch.is_empty()
     }
 
+    pub(super) fn has_unwritten_batches(&self) -> bool {
+        !self.unwritten.is_empty()
+    }
+
     pub(super) fn is_uncommitted(&self) -> bool {
         self.committed < self.batch.base_offset()
     }
@@ -548,40 +571,18 @@ impl<M: ShardMachine> PartitionShard<M> {
     }
 
     /// Unloads the shard and fails all waiting calls with `NotCoordinator`.
-    pub(super) fn unload(self) {
+    pub(super) fn unload(mut self) {
         self.outbox.on_unload(self.partition.name().partition);
         let error = ShardError::NotCoordinator;
         let parked = i64::try_from(self.parked.len()).unwrap_or(i64::MAX);
         self.settings.metrics.parked.add(-parked);
-        fail(self.uncommitted.into_iter().chain(self.open), &error);
+        fail(self.uncommitted.into_iter().map(|(_, pending)| pending), &error);
+        self.unwritten.fail_all(&error);
+        fail(self.open, &error);
         for reply in self.parked.into_values() {
             send(reply, Err(error.clone()));
         }
     }
-}
-
-impl<A> PendingResponses<A> {
-    fn send_all(self) {
-        if let Some((reply, response)) = self.direct {
-            send(reply, Ok(response));
-        }
-        for (reply, response) in self.completed {
-            send(reply, Ok(response));
-        }
-    }
-}
-
-fn fail<A>(pending: impl Iterator<Item = PendingResponses<A>>, error: &ShardError) {
-    for pending in pending {
-        for (reply, _) in pending.direct.into_iter().chain(pending.completed) {
-            send(reply, Err(error.clone()));
-        }
-    }
-}
-
-fn send<A>(reply: Reply<A>, result: Result<A, ShardError>) {
-    // Ignore a send error: the caller may have stopped waiting.
-    let _ = reply.send(result);
 }
 
 const APPEND: Append = Append {
@@ -591,5 +592,3 @@ const APPEND: Append = Append {
 };
 /// The backoff for the machine's timers after a failed append.
 const RETRY_MS: i64 = 100;
-/// The assumed size of a call's records, which are not known before the call runs.
-const CALL_BYTES_ESTIMATE: usize = 64 << 10;

@@ -18,7 +18,8 @@ use super::error::ShardError;
 use super::flat_combining::Combine;
 use super::loader::{LoadError, LoadedMachine, load};
 use super::machine_metrics::MetricValue;
-use super::partition_shard::{Now, OutOfSync, PartitionShard, Reply, ShardSettings};
+use super::partition_shard::{Now, OutOfSync, PartitionShard, ShardSettings};
+use super::pending_responses::Reply;
 use super::worker::PublishedCall;
 
 /// The dependencies of a shard set.
@@ -213,14 +214,16 @@ impl<M: ShardMachine> ShardSet<M> {
         }
     }
 
+    /// Processes finished writes and advanced high watermarks.
     pub(super) fn commit(&mut self) {
-        for slot in self.slots.values_mut() {
-            if let Slot::Active { shard, .. } = slot
-                && shard.is_uncommitted()
-            {
-                shard.commit();
+        for (id, slot) in &mut self.slots {
+            match slot {
+                Slot::Active { shard, .. } if shard.has_unwritten_batches() => touch(&mut self.touched, *id),
+                Slot::Active { shard, .. } if shard.is_uncommitted() => shard.commit(),
+                Slot::Active { .. } | Slot::Loading { .. } | Slot::Failed { .. } => {}
             }
         }
+        self.append(self.now());
     }
 
     pub(super) fn lead(&mut self, partition: Arc<Partition>, new_epoch: LeaderEpoch) {

@@ -17,7 +17,7 @@ use super::contract::ShardMachine;
 use super::flat_combining::FlatCombining;
 use super::machine_metrics::MetricValue;
 use super::metrics::ShardMetrics;
-use super::partition_shard::Reply;
+use super::pending_responses::Reply;
 use super::shard_set::{LoadCompletion, ShardSet, ShardSetParts};
 
 /// A command for a worker.

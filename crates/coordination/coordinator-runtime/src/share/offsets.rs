@@ -138,8 +138,7 @@ impl ShareOffsets {
         let mut remote: BTreeMap<NodeId, Vec<TopicIdPartition>> = BTreeMap::new();
         for partition in partitions {
             let replica = self.replicas.partition_by_id(partition.topic_id, partition.partition);
-            if let Some(replica) = replica.filter(|replica| replica.try_status().is_some_and(|status| status.is_leader))
-            {
+            if let Some(replica) = replica.filter(|replica| replica.is_leader()) {
                 let offset = replica.list_offset(boundary.query, Isolation::ReadUncommitted, LeaderEpoch::NONE);
                 let offset = offset.ok().flatten().map(|offset| offset.offset);
                 offsets.insert(partition, offset.ok_or(ErrorCode::LEADER_NOT_AVAILABLE));

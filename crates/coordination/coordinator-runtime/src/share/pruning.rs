@@ -47,7 +47,7 @@ impl PruneOutbox {
                         continue;
                     };
                     // Failure is harmless: if leadership has moved, the new leader's coordinator prunes the log.
-                    if let Err(error) = replica.delete_records(Some(before)) {
+                    if let Err(error) = replica.delete_records(Some(before)).result().await {
                         tracing::debug!(%partition, %before, %error, "cannot prune the share coordinator's log");
                     }
                 }

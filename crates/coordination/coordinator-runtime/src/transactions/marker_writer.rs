@@ -9,7 +9,8 @@ use klamm_io::{Io, time};
 use klamm_log::{AppendOrigin, LogError};
 use klamm_records::control::EndTransactionMarker;
 use klamm_replica::{
-    Append, AppendResult, Commit, Events, Partition, PartitionError, ReplicaManager, Submission, Wake,
+    Append, AppendResult, AppendResults, Commit, Events, Partition, PartitionError, PendingWrite, ReplicaManager,
+    Submission, Wake,
 };
 use klamm_types::{ErrorCode, ProducerEpoch, ProducerId, TopicPartition};
 
@@ -53,6 +54,12 @@ pub struct MarkerWriter {
     timeout: Duration,
 }
 
+/// The markers of one partition after they were submitted.
+enum SubmittedMarkers {
+    Writing(Arc<Partition>, Box<PendingWrite<AppendResults>>),
+    Decided(Vec<AppendState>),
+}
+
 /// The state of a marker after the attempt to append it.
 enum AppendState {
     Partition(Arc<Partition>, AppendResult),
@@ -77,63 +84,35 @@ impl MarkerWriter {
         let mut order: Vec<usize> = (0..markers.len()).collect();
         // The sort is stable, so the markers for one partition keep their order.
         order.sort_by(|a, b| key(&markers[*a]).cmp(&key(&markers[*b])));
-        let rolling = self.find_rolling(markers, &order);
-        if !rolling.is_empty() {
-            // After a timeout, the appends run the remaining syncs themselves.
-            let _ = time::timeout(ROLL_SYNC_TIMEOUT, self.sync_for_rolls(rolling)).await;
-        }
+        let mut submitted = Vec::new();
         for run in order.chunk_by(|a, b| key(&markers[*a]) == key(&markers[*b])) {
             let run_markers: Vec<&Marker> = run.iter().map(|index| &markers[*index]).collect();
-            written.extend(run.iter().copied().zip(self.append(&run_markers)));
+            submitted.push((run, self.append(&run_markers)));
+        }
+        for (run, submitted) in submitted {
+            written.extend(run.iter().copied().zip(submitted.into_states(run.len()).await));
         }
         self.await_commit(written).await
     }
 
-    /// Returns the partitions whose markers may cause a segment roll that syncs, each with its number of markers. `order`
-    /// has the indexes of the markers, sorted by partition.
-    fn find_rolling(&self, markers: &[Marker], order: &[usize]) -> Vec<(Arc<Partition>, usize)> {
-        let now = self.io.clock.wall();
-        let mut rolling = Vec::new();
-        for run in order.chunk_by(|a, b| markers[*a].partition == markers[*b].partition) {
-            let name = &markers[run[0]].partition;
-            if *name.topic != *GROUP_METADATA_TOPIC
-                && let Some(partition) = self.replicas.partition_by_name(&name.topic, name.partition)
-                && partition.growth_may_sync(run.len(), run.len() * MARKER_BYTES, now)
-            {
-                rolling.push((partition, run.len()));
-            }
-        }
-        rolling
-    }
-
-    /// Runs the syncs of the segment rolls on disk threads, so that the appends do not block the calling thread.
-    async fn sync_for_rolls(&self, rolling: Vec<(Arc<Partition>, usize)>) {
-        for (partition, count) in rolling {
-            let limit = partition.sync_limit();
-            let now = self.io.clock.wall();
-            let sync = move || partition.sync_for_growth(count, count * MARKER_BYTES, now);
-            limit.run(&self.io.disk_threads, sync).await;
-        }
-    }
-
     /// Appends markers that all have the same partition and transaction version.
-    fn append(&self, markers: &[&Marker]) -> Vec<AppendState> {
+    fn append(&self, markers: &[&Marker]) -> SubmittedMarkers {
         let Some(first) = markers.first() else {
-            return Vec::new();
+            return SubmittedMarkers::Decided(Vec::new());
         };
         if *first.partition.topic == *GROUP_METADATA_TOPIC {
             let submit = |marker: &&Marker| {
                 let call = GroupTask::EndTransaction(marker.to_end_of_transaction());
                 AppendState::Group(self.groups.submit(marker.partition.partition, call))
             };
-            return markers.iter().map(submit).collect();
+            return SubmittedMarkers::Decided(markers.iter().map(submit).collect());
         }
         let Some(partition) = self
             .replicas
             .partition_by_name(&first.partition.topic, first.partition.partition)
         else {
             let unknown = |_: &&Marker| AppendState::Done(Err(MarkerError::UnknownPartition));
-            return markers.iter().map(unknown).collect();
+            return SubmittedMarkers::Decided(markers.iter().map(unknown).collect());
         };
         let now = self.io.clock.wall();
         let batches = markers.iter().map(|marker| {
@@ -147,7 +126,7 @@ impl MarkerWriter {
             Ok(batches) => batches,
             Err(error) => {
                 let failed = |_: &&Marker| AppendState::Done(Err(ShardError::Encode(error.clone()).into()));
-                return markers.iter().map(failed).collect();
+                return SubmittedMarkers::Decided(markers.iter().map(failed).collect());
             }
         };
         let append = Append {
@@ -156,21 +135,8 @@ impl MarkerWriter {
             transaction_version: first.transaction_version,
         };
         let submissions = batches.iter_mut().map(|batch| Submission::from(batch.as_mut_slice()));
-        match partition.append_all(submissions.collect(), append) {
-            Ok(appended) => {
-                let written = appended.into_iter().map(|appended| match appended {
-                    Ok(appended) if appended.is_committed => AppendState::Done(Ok(())),
-                    Ok(appended) => AppendState::Partition(partition.clone(), appended),
-                    Err(error) => AppendState::Done(Err(MarkerError::Partition(Arc::new(error)))),
-                });
-                written.collect()
-            }
-            Err(error) => {
-                let error = Arc::new(error);
-                let failed = |_: &&Marker| AppendState::Done(Err(MarkerError::Partition(error.clone())));
-                markers.iter().map(failed).collect()
-            }
-        }
+        let write = partition.append(&mut submissions.collect::<Vec<_>>(), append);
+        SubmittedMarkers::Writing(partition, Box::new(write))
     }
 
     async fn await_commit(&self, written: BTreeMap<usize, AppendState>) -> Vec<Result<(), MarkerError>> {
@@ -203,6 +169,28 @@ impl MarkerWriter {
             });
         }
         results
+    }
+}
+
+impl SubmittedMarkers {
+    /// Waits for the write, and returns the state of each of the `count` markers.
+    async fn into_states(self, count: usize) -> Vec<AppendState> {
+        let (partition, write) = match self {
+            Self::Decided(states) => return states,
+            Self::Writing(partition, write) => (partition, write),
+        };
+        let failed = |error| AppendState::Done(Err(MarkerError::Partition(error)));
+        match write.result().await {
+            Ok(appended) => {
+                let states = appended.into_iter().map(|appended| match appended {
+                    Ok(appended) if appended.is_committed => AppendState::Done(Ok(())),
+                    Ok(appended) => AppendState::Partition(partition.clone(), appended),
+                    Err(error) => failed(Arc::new(error)),
+                });
+                states.collect()
+            }
+            Err(error) => std::iter::repeat_n(Arc::new(error), count).map(failed).collect(),
+        }
     }
 }
 
@@ -247,9 +235,3 @@ impl MarkerError {
 fn key(marker: &Marker) -> (&TopicPartition, i16) {
     (&marker.partition, marker.transaction_version)
 }
-
-/// The size of a batch with one marker.
-const MARKER_BYTES: usize = 78;
-/// The longest time for which markers wait for disk threads. It is far below the request timeout, because a marker that is
-/// appended after its own retry could end the producer's next transaction.
-const ROLL_SYNC_TIMEOUT: Duration = Duration::from_millis(500);

@@ -22,7 +22,7 @@ use klamm_mirror_runtime::copier::MirrorReports;
 use klamm_quorum::{MetadataCache, QuorumHandle};
 use klamm_registry_runtime::Registry;
 use klamm_registry_runtime::validation::SchemaValidator;
-use klamm_replica::ReplicaManager;
+use klamm_replica::{Lease, ReplicaManager};
 use klamm_share_partitions::SharePartitions;
 use klamm_types::NodeId;
 use parking_lot::Mutex;
@@ -202,6 +202,10 @@ impl Broker {
     /// Returns the telemetry (KIP-714) that a group's clients pushed to this broker, or `None` if telemetry is disabled.
     pub fn group_telemetry(&self, query: &TelemetryQuery) -> Option<GroupTelemetry> {
         Some(self.telemetry.as_ref()?.query(query))
+    }
+
+    pub(crate) fn lease(&self) -> Lease {
+        self.lifecycle.session().lease(self.io.clock.monotonic())
     }
 
     /// Returns whether only coordinators may write to the topic.

@@ -270,7 +270,7 @@ apis! {
         DescribeLogDirs         [cluster(Describe) listing describe_log_dirs]
         DeleteGroups            [in_handler later delete_groups]
         OffsetDelete            [in_handler later offset_delete]
-        DescribeProducers       [in_handler now describe_producers]
+        DescribeProducers       [in_handler later describe_producers]
         DescribeTransactions    [in_handler listing describe_transactions]
         ListTransactions        [in_handler listing list_transactions]
         ConsumerGroupHeartbeat  [in_handler replies consumer_group_heartbeat]

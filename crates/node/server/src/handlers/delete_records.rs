@@ -35,12 +35,8 @@ pub(crate) fn handle(
     let broker = session.broker.clone();
     async move {
         let deadline = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-        let delete = {
-            let broker = broker.clone();
-            move || (delete_all(&broker, &request, lookups), request)
-        };
-        // Deleting records renames segment files, so the deletion runs on a disk thread.
-        let (deleted, request) = broker.io.disk_threads.run(delete).await;
+        let mut deleted = delete_all(&request, lookups).await;
+        checkpoint(&broker, &mut deleted).await;
         let all_moved = async {
             for deleted in deleted.iter().flatten() {
                 wait_for_replicas(&broker, deleted).await;
@@ -73,29 +69,29 @@ fn locate(session: &Session<'_>, topic: &str, requested: &DeleteRecordsPartition
     replica.partition(PartitionId(requested.partition_index))
 }
 
-fn delete_all(
-    broker: &Broker,
-    request: &DeleteRecordsRequest,
-    lookups: Vec<Vec<PartitionLookup>>,
-) -> Vec<Vec<Deletion>> {
-    let delete_topic = |(topic, lookups): (&DeleteRecordsTopic, Vec<PartitionLookup>)| -> Vec<Deletion> {
-        let requested = topic.partitions.iter().zip(lookups);
-        requested
-            .map(|(requested, replica)| delete(replica?, requested))
-            .collect()
-    };
-    let mut deleted: Vec<Vec<Deletion>> = request.topics.iter().zip(lookups).map(delete_topic).collect();
-    if deleted.iter().flatten().any(Result::is_ok) {
-        let full_directories = broker.resources.checkpoint_log_starts();
-        for deleted in deleted.iter_mut().flatten() {
-            // Report an error if the directory was too full to write the checkpoint, because a crash would then restore the
-            // deleted records.
-            if matches!(deleted, Ok((replica, _)) if full_directories.contains(&replica.directory_id())) {
-                *deleted = Err(ErrorCode::KAFKA_STORAGE_ERROR);
-            }
+async fn delete_all(request: &DeleteRecordsRequest, lookups: Vec<Vec<PartitionLookup>>) -> Vec<Vec<Deletion>> {
+    let mut deleted = Vec::with_capacity(lookups.len());
+    for (topic, lookups) in request.topics.iter().zip(lookups) {
+        let mut partitions = Vec::with_capacity(lookups.len());
+        for (requested, replica) in topic.partitions.iter().zip(lookups) {
+            partitions.push(delete(replica, requested).await);
         }
+        deleted.push(partitions);
     }
     deleted
+}
+
+/// Checkpoints the new log start offsets, however long a slow disk takes. A deletion fails if its directory is too full for the
+/// checkpoint, because a crash would then restore the deleted records.
+async fn checkpoint(broker: &Broker, deleted: &mut [Vec<Deletion>]) {
+    let replicas = deleted.iter().flatten().flatten();
+    let directories = replicas.map(|(replica, _)| replica.directory_id()).collect();
+    let unwritten = broker.resources.checkpoint_log_starts(directories).await;
+    for deleted in deleted.iter_mut().flatten() {
+        if matches!(deleted, Ok((replica, _)) if unwritten.contains(&replica.directory_id())) {
+            *deleted = Err(ErrorCode::KAFKA_STORAGE_ERROR);
+        }
+    }
 }
 
 fn respond(broker: &Broker, request: &DeleteRecordsRequest, deleted: Vec<Vec<Deletion>>) -> DeleteRecordsResponse {
@@ -126,7 +122,7 @@ fn to_partition_result(
 ) -> DeleteRecordsPartitionResult {
     let reached = deleted.and_then(|(replica, before)| {
         // The replica goes offline if its checkpoint could not be written.
-        if replica.try_status().and_then(|status| status.end).is_none() {
+        if !replica.is_online() {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         }
         let low_watermark = broker
@@ -148,10 +144,13 @@ fn to_partition_result(
     }
 }
 
-fn delete(replica: Arc<Partition>, requested: &DeleteRecordsPartition) -> Deletion {
+async fn delete(replica: PartitionLookup, requested: &DeleteRecordsPartition) -> Deletion {
+    let replica = replica?;
     let before = (requested.offset != HIGH_WATERMARK).then_some(Offset(requested.offset));
     let low_watermark = replica
         .delete_records(before)
+        .result()
+        .await
         .map_err(|e| map_partition_error(&e).code)?;
     Ok((replica, low_watermark))
 }

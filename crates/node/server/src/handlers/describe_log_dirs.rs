@@ -246,7 +246,7 @@ fn describe_directory<'a>(
     future: impl Iterator<Item = &'a MovingReplica>,
 ) -> DescribeLogDirsResult {
     let path = directory.log_dir().path();
-    let space = if directory.is_online() && !directory.is_hung() {
+    let space = if directory.is_online() && !directory.has_lasting_hang() {
         broker.io.disk.space(path).ok()
     } else {
         None
@@ -256,11 +256,8 @@ fn describe_directory<'a>(
     };
     let mut topics: BTreeMap<&str, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
     for partition in partitions {
-        let (size, lag) = match partition.wait_for_size_and_lag() {
-            Ok(Some(found)) => found,
-            Ok(None) => continue,
-            // Clients would conclude from an incomplete list that the replica does not exist.
-            Err(_) => return offline_result(broker, path),
+        let Some((size, lag)) = partition.size_and_lag() else {
+            continue;
         };
         topics
             .entry(&partition.name().topic)

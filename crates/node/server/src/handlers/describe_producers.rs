@@ -5,6 +5,7 @@ use klamm_protocol::messages::describe_producers_request::DescribeProducersReque
 use klamm_protocol::messages::describe_producers_response::{
     DescribeProducersResponse, PartitionResponse, ProducerState, TopicResponse,
 };
+use klamm_replica::PendingWrite;
 use klamm_types::{ErrorCode, PartitionId, validate_topic_name};
 
 use crate::authorization::Operation;
@@ -12,36 +13,60 @@ use crate::error_code::{Failure, map_partition_error};
 use crate::request::keep_first_two;
 use crate::session::Session;
 
-pub(crate) fn handle(session: &Session<'_>, mut request: DescribeProducersRequest) -> DescribeProducersResponse {
-    let mut response = DescribeProducersResponse::default();
+type PendingProducers = Result<PendingWrite<Vec<ActiveProducer>>, Failure>;
+
+pub(crate) fn handle(
+    session: &Session<'_>,
+    mut request: DescribeProducersRequest,
+) -> impl Future<Output = DescribeProducersResponse> + use<> {
     let mut is_retained = keep_first_two(request.topics.iter().map(|topic| &topic.name));
     request.topics.retain(|_| is_retained.next() == Some(true));
-    for topic in &mut request.topics {
+    let mut topics = Vec::new();
+    for mut topic in request.topics {
         let mut is_retained = keep_first_two(topic.partition_indexes.iter());
         topic.partition_indexes.retain(|_| is_retained.next() == Some(true));
-        let describe = |index: &i32| match look_up(session, &topic.name, PartitionId(*index)) {
-            Ok(active_producers) => PartitionResponse {
-                partition_index: *index,
-                active_producers,
-                ..Default::default()
-            },
-            Err(failure) => PartitionResponse {
-                partition_index: *index,
-                error_code: failure.code.0,
-                error_message: failure.message,
-                ..Default::default()
-            },
-        };
-        response.topics.push(TopicResponse {
-            name: topic.name.clone(),
-            partitions: topic.partition_indexes.iter().map(describe).collect(),
-            ..Default::default()
-        });
+        let start = |index: &i32| (*index, look_up(session, &topic.name, PartitionId(*index)));
+        let partitions: Vec<_> = topic.partition_indexes.iter().map(start).collect();
+        topics.push((topic.name, partitions));
     }
-    response
+    async move {
+        let mut response = DescribeProducersResponse::default();
+        for (name, pending) in topics {
+            let mut partitions = Vec::with_capacity(pending.len());
+            for (index, producers) in pending {
+                partitions.push(describe(index, producers).await);
+            }
+            response.topics.push(TopicResponse {
+                name,
+                partitions,
+                ..Default::default()
+            });
+        }
+        response
+    }
 }
 
-fn look_up(session: &Session<'_>, topic: &str, partition: PartitionId) -> Result<Vec<ProducerState>, Failure> {
+async fn describe(partition_index: i32, producers: PendingProducers) -> PartitionResponse {
+    let producers = match producers {
+        Ok(pending) => pending.result().await.map_err(|error| map_partition_error(&error)),
+        Err(failure) => Err(failure),
+    };
+    match producers {
+        Ok(producers) => PartitionResponse {
+            partition_index,
+            active_producers: producers.iter().map(to_producer_state).collect(),
+            ..Default::default()
+        },
+        Err(failure) => PartitionResponse {
+            partition_index,
+            error_code: failure.code.0,
+            error_message: failure.message,
+            ..Default::default()
+        },
+    }
+}
+
+fn look_up(session: &Session<'_>, topic: &str, partition: PartitionId) -> PendingProducers {
     if let Err(invalid) = validate_topic_name(topic) {
         return Err(Failure::new(ErrorCode::INVALID_TOPIC_EXCEPTION, invalid.to_string()));
     }
@@ -54,8 +79,7 @@ fn look_up(session: &Session<'_>, topic: &str, partition: PartitionId) -> Result
         return Err(failure);
     }
     let replica = session.topic(topic, Operation::Read)?.partition(partition)?;
-    let producers = replica.active_producers().map_err(|e| map_partition_error(&e))?;
-    Ok(producers.iter().map(to_producer_state).collect())
+    Ok(replica.active_producers())
 }
 
 fn to_producer_state(producer: &ActiveProducer) -> ProducerState {

@@ -81,6 +81,10 @@ impl ListenerThreads {
         self.replacer.lock().check(is_disk_hung)
     }
 
+    pub(super) fn disconnect_blocked(&self) {
+        self.replacer.lock().disconnect_blocked();
+    }
+
     /// Applies changed thread settings. Established connections stay on their threads.
     pub(super) fn set_config(&self, config: &NodeConfig) {
         let counts = ThreadCounts::new(config, self.io.cpu_count);

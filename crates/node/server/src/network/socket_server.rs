@@ -171,9 +171,14 @@ impl SocketServer {
         self.connections_max.set(i64::try_from(max).unwrap_or(i64::MAX));
     }
 
-    /// Replaces the network threads that a hung disk blocks, and disconnects their clients. Call it once per second.
+    /// Replaces the network threads that a hung disk blocks. Call it once per second.
     pub fn replace_blocked_threads(&self, is_disk_hung: bool) -> io::Result<()> {
         self.threads.replace_blocked(is_disk_hung)
+    }
+
+    /// Disconnects the clients of the blocked network threads, so that they look for new leaders.
+    pub fn disconnect_blocked_threads(&self) {
+        self.threads.disconnect_blocked();
     }
 
     /// Applies the configs that can change at runtime.

@@ -304,7 +304,7 @@ impl Resources {
         let replica = replica.ok_or(ErrorCode::NOT_COORDINATOR)?;
         let Producer { id, epoch } = claim.producer;
         let verification = replica.start_verification((id, epoch, Sequence::NONE), claim.adds_partitions);
-        let verification = verification.map_err(|_| ErrorCode::NOT_COORDINATOR)?;
+        let verification = verification.result().await.map_err(|_| ErrorCode::NOT_COORDINATOR)?;
         if verification.is_some()
             && let Some((_, error)) = self.verify_transaction(claim).await.pop_first()
         {

@@ -1,5 +1,6 @@
 //! Handlers' access to authorized topics and their partitions.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -157,12 +158,7 @@ impl Topic<'_> {
             Name::Name(name) => replicas.partition_by_name(name, partition),
             Name::Id(id) => replicas.partition_by_id(id, partition),
         };
-        let replica = replica.ok_or_else(|| self.missing_partition_error(partition))?;
-        // The handler would block its thread, and with it the clients of other disks.
-        if replica.is_disk_hung() {
-            return Err(ErrorCode::KAFKA_STORAGE_ERROR);
-        }
-        Ok(replica)
+        replica.ok_or_else(|| self.missing_partition_error(partition))
     }
 
     #[cold]
@@ -217,8 +213,9 @@ impl Resources {
         self.replicas.isr().low_watermark(partition)
     }
 
-    /// Checkpoints all log start offsets, so that deletions survive a crash. Returns the directories that lacked disk space.
-    pub(crate) fn checkpoint_log_starts(&self) -> Vec<Uuid> {
-        self.replicas.checkpoint_log_starts()
+    /// Checkpoints the log start offsets in `directories`, so that deletions survive a crash. Returns those that lacked disk
+    /// space.
+    pub(crate) async fn checkpoint_log_starts(&self, directories: BTreeSet<Uuid>) -> BTreeSet<Uuid> {
+        self.replicas.checkpoint_log_starts_in(directories).await
     }
 }

@@ -3,8 +3,8 @@
 //!
 //! Batches that arrive together are staged in order, and each batch is checked against the state that results from the
 //! earlier batches. They are then written together, because one large write is cheaper than many small writes. Readers
-//! never see staged batches: the caller holds the log lock until they are written, and a failed write puts the log into the
-//! failed state.
+//! never see staged batches: the owner updates the log's snapshot only after they are written, and a failed write puts the
+//! log into the failed state.
 
 use std::borrow::Cow;
 use std::mem;
@@ -65,6 +65,17 @@ pub struct AppendInfo {
     pub is_duplicate: bool,
 }
 
+/// The totals of an append that decide whether it needs a new segment.
+#[derive(Clone, Copy, Debug)]
+pub struct AppendSize {
+    batches: usize,
+    bytes: usize,
+    records: i64,
+    /// The largest offset in the batches, which matters if they already have their offsets.
+    last_offset: Offset,
+    max_timestamp: Timestamp,
+}
+
 /// Validated batches that are ready to be written.
 #[derive(Clone, Debug)]
 pub(super) struct PreparedAppend<'a> {
@@ -95,6 +106,26 @@ struct StagedBatches<'a> {
     written_end: Offset,
 }
 
+impl FromIterator<BatchHeader> for AppendSize {
+    fn from_iter<I: IntoIterator<Item = BatchHeader>>(headers: I) -> Self {
+        let mut size = Self {
+            batches: 0,
+            bytes: 0,
+            records: 0,
+            last_offset: Offset::UNKNOWN,
+            max_timestamp: Timestamp(i64::MIN),
+        };
+        for header in headers {
+            size.batches += 1;
+            size.bytes += header.size_bytes();
+            size.records += i64::from(header.records_count().max(0));
+            size.last_offset = size.last_offset.max(header.last_offset());
+            size.max_timestamp = size.max_timestamp.max(header.max_timestamp());
+        }
+        size
+    }
+}
+
 impl PreparedAppend<'_> {
     /// Returns the header and the bytes of each batch, without decoding the first header again.
     pub(super) fn batches(&self) -> impl Iterator<Item = (BatchHeader, &[u8])> {
@@ -113,6 +144,29 @@ impl PartitionLog {
             Arc::new(BatchValidator::new(partition, self.config.clone(), clock))
         });
         validator.clone()
+    }
+
+    /// Returns whether an append only extends the active segment. Any other append rolls the log or creates files, and may
+    /// sync. Makes no system call.
+    pub fn fits_active_segment(&self, size: &AppendSize) -> bool {
+        if size.batches == 0 {
+            return true;
+        }
+        let active = &self.segments.active;
+        if active.size() == 0 || !active.is_loaded() || self.epochs.delays_next_append() {
+            return false;
+        }
+        let last_offset = size.last_offset.max(self.log_end_offset + (size.records - 1));
+        let now = self.dir.env.clock.wall();
+        let must_roll = active.should_roll(
+            &self.dir,
+            &self.config,
+            size.bytes,
+            last_offset,
+            size.max_timestamp,
+            now,
+        );
+        matches!(must_roll, Ok(false)) && matches!(active.can_index(&self.dir, size.batches), Ok(true))
     }
 
     /// Checks a batch, assigns its offsets, and appends it. The batch is changed in place.

@@ -70,10 +70,21 @@ impl CompactionGaps {
         true
     }
 
-    /// Removes the mark, after a reconciliation or because the replica has become the leader. A file that remains or
-    /// reappears only causes another reconciliation.
-    pub fn clear(log: &mut PartitionLog) {
-        if log.compaction_gaps.take().is_none() {
+    /// Stops requiring a reconciliation, because the replica has become the leader. Makes no system call.
+    pub fn dismiss(log: &mut PartitionLog) {
+        log.compaction_gaps = None;
+    }
+
+    /// Removes the mark after a reconciliation.
+    pub(super) fn clear(log: &mut PartitionLog) {
+        if log.compaction_gaps.take().is_some() {
+            Self::remove_dismissed_mark(log);
+        }
+    }
+
+    /// Removes the file, unless the log has new gaps. A file that remains or reappears only causes another reconciliation.
+    pub fn remove_dismissed_mark(log: &mut PartitionLog) {
+        if log.compaction_gaps.is_some() {
             return;
         }
         let path = log.dir.path().join(FILE_NAME);

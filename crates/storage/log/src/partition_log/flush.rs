@@ -7,25 +7,21 @@
 //! A segment must never become durable before its predecessors, or the log could lose its start in a power failure. A new
 //! segment is therefore created only when the directory entries of the older segments are durable. Usually they are already
 //! durable, because a disk thread syncs the directory after each roll, and also when a partition's first segment is half
-//! full. A roll still needs syncs if appends outpace the disk thread, or if the segment is already flushed.
-//! [`PartitionLog::append_may_sync`] predicts this, and [`PartitionLog::start_roll_flush`] moves them out of the log lock.
+//! full. A roll still syncs if appends outpace the disk thread, or if the segment is already flushed.
 
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use klamm_io::{Disk, FileHandle};
-use klamm_records::BatchHeader;
-use klamm_types::{Offset, Timestamp};
+use klamm_types::Offset;
 
 use super::PartitionLog;
 use super::flush_state::FlushStart;
 use crate::active_segment::ActiveSegment;
 use crate::error::{DiskContext, LogError, Result};
-use crate::index_file::IndexEntry;
 use crate::leader_epochs::EpochsWrite;
 use crate::partition_dir::PartitionDir;
-use crate::time_index::TimestampOffset;
 
 /// The syncs that make a log durable up to an offset. They can be slow, so they run without the log lock.
 /// [`PartitionLog::finish_flush`] then advances the recovery point.
@@ -41,8 +37,6 @@ pub struct FlushPlan {
     up_to: Offset,
     /// The base offset of the active segment.
     active: Offset,
-    /// The size of the active segment if its indexes are among `files`, which is the case only before a roll.
-    sealed_size: Option<u32>,
     truncations: u64,
     start: FlushStart,
     /// The offsets of the producer snapshots among `files`.
@@ -78,27 +72,11 @@ impl FlushPlan {
             dirs: log.flush_state.unsynced_dirs(&log.dir),
             up_to,
             active: log.segments.active_base_offset(),
-            sealed_size: None,
             truncations: log.segments.truncations(),
             start: log.flush_state.start_flush(log.dir.env.clock.monotonic()),
             snapshots,
             has_topic_id,
         })
-    }
-
-    fn prepare_roll(log: &mut PartitionLog) -> Result<Self> {
-        let end = log.log_end_offset;
-        if log.segments.active.size() == 0 || !log.flush_state.roll_syncs_segment(end, end, &log.config) {
-            return Self::prepare(log, 0..0, log.recovery_point());
-        }
-        // Sealing may create index files. The segment still accepts appends afterwards.
-        log.segments.active.seal(&log.dir).map_err(LogError::into_retriable)?;
-        log.flush_state.record_dir_change();
-        let unflushed = log.segments.first_index_from(log.recovery_point())..log.segments.sealed().len();
-        let mut plan = Self::prepare(log, unflushed, end)?;
-        plan.files.extend(log.segments.active.handles(&log.dir)?);
-        plan.sealed_size = Some(log.segments.active.size());
-        Ok(plan)
     }
 
     /// Performs the syncs.
@@ -183,8 +161,7 @@ impl PartitionLog {
             return Ok(());
         }
         self.segments.active.seal(&self.dir).map_err(LogError::into_retriable)?;
-        if self.recovery_point() >= base_offset && self.segments.active.synced_size != Some(self.segments.active.size())
-        {
+        if self.recovery_point() >= base_offset {
             // The recovery point already covers this segment, so recovery will start at the new segment and will not
             // rebuild this segment's indexes. Sync this segment's files now.
             for file in self.segments.active.handles(&self.dir)? {
@@ -215,67 +192,6 @@ impl PartitionLog {
         self.producers.set_end_offset(base_offset);
         self.segments.write_transaction_checksums(&self.dir)?;
         self.snapshots.write(&self.dir, &self.producers)
-    }
-
-    /// Returns whether appending these batches to a log with group commit may sync a file or a directory.
-    pub fn append_may_sync(&self, headers: impl IntoIterator<Item = BatchHeader>) -> bool {
-        let mut count = 0_usize;
-        let mut bytes = 0_usize;
-        let mut end = self.log_end_offset;
-        let mut oldest = Timestamp(i64::MAX);
-        let mut newest = Timestamp(i64::MIN);
-        for header in headers {
-            count += 1;
-            bytes += header.size_bytes();
-            end += i64::from(header.records_count());
-            (oldest, newest) = (oldest.min(header.max_timestamp()), newest.max(header.max_timestamp()));
-        }
-        if count == 0 {
-            return false;
-        }
-        let config = &self.config;
-        let is_empty = self.segments.active.size() == 0;
-        // If the batches do not fit into one new segment, a roll may find the directory unsynced after an earlier roll.
-        let fit_one_segment = count == 1
-            || (bytes as u64 <= u64::from(config.segment_bytes)
-                && count < config.segment_index_bytes as usize / TimestampOffset::SIZE
-                && newest.0.saturating_sub(oldest.0)
-                    <= config.roll_ms().saturating_sub(config.segment_jitter_ms).max(0)
-                && (oldest.0 >= 0 || !is_empty));
-        !fit_one_segment || self.batches_may_sync(count, bytes, end, newest)
-    }
-
-    /// Like [`Self::append_may_sync`], for `count` batches that are not built yet. They have at most `bytes` together, and
-    /// the timestamp `now`.
-    pub fn growth_may_sync(&self, count: usize, bytes: usize, now: Timestamp) -> bool {
-        // The size is an upper bound on the number of records.
-        self.batches_may_sync(count, bytes, self.log_end_offset + bytes as i64, now)
-    }
-
-    /// Returns whether appending batches up to the offset `end` may sync, provided that they cause at most one roll.
-    fn batches_may_sync(&self, count: usize, bytes: usize, end: Offset, newest: Timestamp) -> bool {
-        if self.epochs.delays_next_append() {
-            return true;
-        }
-        let config = &self.config;
-        let roll_may_sync = self.flush_state.roll_syncs_segment(self.log_end_offset, end, config)
-            || !self.flush_state.is_dir_synced()
-            || self.needs_topic_id_sync();
-        if self.segments.active.size() == 0 || !roll_may_sync {
-            return false;
-        }
-        // An error counts as a roll, and the append then reports it.
-        let now = self.dir.env.clock.wall();
-        let active = &self.segments.active;
-        let should_roll = active.should_roll(&self.dir, config, bytes, end - 1, newest, now);
-        should_roll.unwrap_or(true) || !active.can_index(&self.dir, count).unwrap_or(false)
-    }
-
-    /// Returns the syncs that a roll needs. After them, the log rolls without a sync unless it has changed in between.
-    pub fn start_roll_flush(&mut self) -> Result<FlushPlan> {
-        self.health.check()?;
-        let result = FlushPlan::prepare_roll(self);
-        self.health.fail_on_disk_error(result)
     }
 
     /// Makes all records durable.
@@ -328,9 +244,6 @@ impl PartitionLog {
         if plan.truncations == self.segments.truncations() {
             if let Some(snapshots) = self.snapshots.allocated_mut() {
                 snapshots.finish_sync(&plan.snapshots);
-            }
-            if plan.sealed_size.is_some() && plan.active == self.segments.active_base_offset() {
-                self.segments.active.synced_size = plan.sealed_size;
             }
             // If the log has rolled at `plan.up_to` since the flush started, the indexes of the newly sealed segment are
             // still unsynced, so the recovery point must stay inside that segment. A power failure could zero the indexes,

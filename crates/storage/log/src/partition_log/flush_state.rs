@@ -123,11 +123,6 @@ impl FlushState {
         }
     }
 
-    /// Returns whether a roll at an offset up to `end` may have to sync the files of the active segment.
-    pub(super) fn roll_syncs_segment(&self, log_end_offset: Offset, end: Offset, config: &LogConfig) -> bool {
-        self.recovery_point >= log_end_offset || self.has_reached_flush_messages(end, config)
-    }
-
     /// Returns the directories that have unsynced changes, in the order in which to sync them.
     pub(super) fn unsynced_dirs(&self, dir: &PartitionDir) -> Vec<PathBuf> {
         let mut dirs = Vec::new();

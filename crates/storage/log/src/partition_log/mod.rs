@@ -4,8 +4,8 @@
 //! log start offset ≤ high watermark ≤ log end offset      recovery point ≤ log end offset
 //!        └ last stable offset = min(high watermark, first offset of an undecided transaction)       ┘
 //! ```
-//! The log owns the files in its directory. Its owner serializes access; `read` and the lookups take `&self`. After an
-//! I/O error on a write, the log fails and rejects all changes until it is reopened.
+//! The log owns the files in its directory. Its owner serializes access, and serves readers from a [`LogSnapshot`] while a
+//! change waits for the disk. After an I/O error on a write, the log fails and rejects all changes until it is reopened.
 //!
 //! These parts own their state and never see the log: [`LogSegments`], [`LeaderEpochs`], [`ProducerStates`], [`LogHealth`],
 //! [`TopicIdFile`], [`FlushState`] (the recovery point and unsynced directories), [`ProducerSnapshots`] (the snapshot files)
@@ -41,6 +41,7 @@ mod recovery;
 mod replicated;
 mod sealed_producers;
 mod segments;
+mod snapshot;
 mod tiering;
 mod topic_id;
 mod truncate;
@@ -52,7 +53,7 @@ use std::sync::{Arc, OnceLock};
 
 use klamm_types::{LeaderEpoch, Offset, TopicPartition, Uuid};
 
-pub use self::append::{AppendInfo, AppendOrigin, LeaderAppend, PerBatch};
+pub use self::append::{AppendInfo, AppendOrigin, AppendSize, LeaderAppend, PerBatch};
 pub use self::batch_validator::BatchValidator;
 pub use self::cleaning::CleanableRange;
 pub use self::close::ClosePlan;
@@ -73,6 +74,7 @@ pub use self::read::{FetchIsolation, LogReader, ReadInfo, ReadSearch, ReadStart}
 pub use self::reconciliation::{Reconciliation, ReconciliationStep};
 pub use self::sealed_producers::{RebuiltSnapshot, SnapshotSync};
 pub use self::segments::LogSegments;
+pub use self::snapshot::{LogSnapshot, LogStatus};
 pub use self::tiering::{LocalTransactions, LogView, RemoteState, SegmentTotals};
 use self::topic_id::TopicIdFile;
 use crate::error::{DiskContext, LogError, Result};
@@ -214,7 +216,7 @@ impl PartitionLog {
 
     /// Returns the total size of all segments in bytes.
     pub fn size_bytes(&self) -> u64 {
-        self.segments.iter().map(|segment| u64::from(segment.size())).sum()
+        self.segments.size_bytes()
     }
 
     pub fn segments(&self) -> &LogSegments {

@@ -145,6 +145,10 @@ impl PendingDeletions {
         self.scheduled.iter().map(|removal| removal.due).min()
     }
 
+    pub(super) fn has_scheduled_removals(&self) -> bool {
+        !self.scheduled.is_empty()
+    }
+
     /// Takes the files whose delay has passed at `time`.
     pub(super) fn take_due_files(&mut self, dir: &PartitionDir, time: Monotonic) -> DueFiles {
         let scheduled = mem::take(&mut self.scheduled).into_iter();

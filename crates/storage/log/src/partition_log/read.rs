@@ -23,9 +23,9 @@ pub struct LogReader<'a> {
     pub(super) segments: &'a LogSegments,
     pub(super) epochs: &'a LeaderEpochs,
     pub(super) log_start_offset: Offset,
-    last_stable_offset: Offset,
-    high_watermark: Offset,
-    log_end_offset: Offset,
+    pub(super) last_stable_offset: Offset,
+    pub(super) high_watermark: Offset,
+    pub(super) log_end_offset: Offset,
 }
 
 /// The upper limit of a fetch.

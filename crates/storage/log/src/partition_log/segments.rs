@@ -54,6 +54,36 @@ impl LogSegments {
         }
     }
 
+    /// Updates this read-only copy to the state of `source`. Makes no system call.
+    pub(super) fn follow(&mut self, source: &Self, dir: &PartitionDir) {
+        if !Arc::ptr_eq(&self.sealed, &source.sealed) {
+            self.sealed = source.sealed.clone();
+        }
+        (self.truncations, self.segment_swaps) = (source.truncations, source.segment_swaps);
+        if let Some(active) = source.active.allocated() {
+            self.active.follow(active, dir);
+        }
+    }
+
+    /// Takes over the active segment's aborted transactions from another read-only copy, without copying them.
+    pub(super) fn share_aborted_txns(&mut self, other: &Self) {
+        if let Some(active) = other.active.allocated() {
+            self.active.segment_mut().transactions = active.transactions.reopen();
+        }
+    }
+
+    /// Returns whether both have the same segments, so that only the active one may have grown.
+    pub(super) fn has_layout_of(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.sealed, &other.sealed)
+            && self.layout_version() == other.layout_version()
+            && self.active_base_offset() == other.active_base_offset()
+    }
+
+    /// Returns the total size of all segments in bytes.
+    pub fn size_bytes(&self) -> u64 {
+        self.sealed_bytes() + u64::from(self.active.size())
+    }
+
     pub fn count(&self) -> usize {
         self.sealed.len() + 1
     }

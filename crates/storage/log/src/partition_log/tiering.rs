@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use klamm_types::{Offset, Timestamp};
 
-use super::{PartitionLog, first_snapshot};
+use super::{LogSnapshot, PartitionLog, first_snapshot};
 use crate::active_segment::ActiveSegment;
 use crate::error::{LogError, Result};
 use crate::leader_epochs::EpochEntry;
@@ -70,7 +70,11 @@ pub struct RemoteState {
 
 impl LogView {
     pub fn of(log: &PartitionLog) -> Self {
-        let log_start_offset = log.log_start_offset;
+        Self::of_snapshot(&LogSnapshot::of(log))
+    }
+
+    pub fn of_snapshot(log: &LogSnapshot) -> Self {
+        let status = log.status();
         let local_start_offset = log.local_start_offset();
         let mut epochs = log.epochs.entries().to_vec();
         // The first local offsets have no epoch if they are a compaction gap or in an old message format.
@@ -79,13 +83,13 @@ impl LogView {
         }
         Self {
             config: log.config.clone(),
-            log_start_offset,
+            log_start_offset: status.log_start_offset,
             local_start_offset,
             active_base_offset: log.segments.active_base_offset(),
-            last_stable_offset: log.last_stable_offset(),
-            log_end_offset: log.log_end_offset,
-            uploadable_end: log.last_stable_offset().min(log.verified_recovery_point()),
-            uploaded_end: log.uploaded_end,
+            last_stable_offset: status.last_stable_offset,
+            log_end_offset: status.log_end_offset,
+            uploadable_end: status.last_stable_offset.min(status.verified_recovery_point),
+            uploaded_end: status.uploaded_end,
             epochs,
             dir: log.dir.clone(),
             sealed: log.segments.sealed().clone(),
@@ -177,7 +181,7 @@ impl LogView {
 }
 
 impl LocalTransactions {
-    pub fn of(log: &PartitionLog) -> Result<Self> {
+    pub fn of(log: &LogSnapshot) -> Result<Self> {
         Ok(Self {
             local_start_offset: log.local_start_offset(),
             dir: log.dir.clone(),

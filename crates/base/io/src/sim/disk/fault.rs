@@ -59,7 +59,8 @@ pub enum FaultKind {
     BitFlip,
     /// The operation reports success and has no effect, as `syncfs` can when a write fails. Only for `SyncFileSystem`.
     Ignored,
-    /// Operations succeed, but [`crate::Disk::simulates_hang`] returns `true` until the fault is cleared.
+    /// Until the fault is cleared, [`crate::WriterThreads`] run no job and [`crate::Disk::simulates_hang`] returns `true`.
+    /// Other operations succeed.
     Hang,
     /// The power goes off. The operation may or may not take effect.
     PowerOff,

@@ -63,6 +63,14 @@ impl Fixture {
         fixture
     }
 
+    /// Like [`Self::with_leader`], with one batch in the log, so that the next append runs on the submitting thread.
+    pub(super) async fn with_segment(simulation: &Simulation) -> Self {
+        let fixture = Self::with_leader(simulation).await;
+        fixture.call(Call::Add("first", 0)).await.unwrap();
+        fixture.wait_until_idle().await;
+        fixture
+    }
+
     pub(super) fn new(simulation: &Simulation) -> Self {
         let host = simulation.host("broker");
         let properties = Properties::parse(PROPERTIES.as_bytes()).unwrap();
@@ -153,7 +161,11 @@ impl Fixture {
     /// Returns a verification guard, as if the transaction coordinator had verified this partition.
     pub(super) fn verify(&self, producer_id: ProducerId, producer_epoch: ProducerEpoch) -> Option<VerificationGuard> {
         let producer = (producer_id, producer_epoch, Sequence::NONE);
-        self.partition().start_verification(producer, false).unwrap()
+        self.partition()
+            .start_verification(producer, false)
+            .try_result()
+            .unwrap()
+            .unwrap()
     }
 
     /// Appends a batch directly to the log, bypassing the shard.
@@ -166,12 +178,19 @@ impl Fixture {
         let header = BatchHeader::parse(&batch).unwrap().unwrap();
         let is_new = header.is_transactional() && !header.is_control();
         let producer = (header.producer_id(), header.producer_epoch(), header.base_sequence());
-        let guard = is_new.then(|| self.partition().start_verification(producer, false).unwrap());
+        let guard = is_new.then(|| {
+            self.partition()
+                .start_verification(producer, false)
+                .try_result()
+                .unwrap()
+                .unwrap()
+        });
         let batch = Submission {
             verification: guard.flatten(),
             ..Submission::from(batch.as_mut_slice())
         };
-        self.partition().append_one(batch, append).unwrap();
+        let results = self.partition().append_blocking(&mut [batch], append, None).unwrap();
+        assert!(results[0].is_ok(), "{results:?}");
     }
 
     /// Returns the record count of each batch in the log.

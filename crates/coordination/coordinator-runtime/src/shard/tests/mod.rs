@@ -3,7 +3,7 @@
 //! Long because each guarantee has a small scenario of its own.
 
 mod fixture;
-mod rolling;
+mod slow_disk;
 mod stress;
 mod sum_machine;
 mod transactions;
@@ -78,14 +78,14 @@ fn concurrent_calls_share_one_batch() {
 #[test]
 fn the_thread_that_holds_the_lock_handles_published_calls() {
     sim::run(13, |simulation| async move {
-        let fixture = Fixture::with_leader(&simulation).await;
+        let fixture = Fixture::with_segment(&simulation).await;
         let first = fixture.shards.submit(PartitionId(0), Call::Add("a", 1));
         let mut published = fixture.shards.while_locked(PartitionId(0), || {
             let published = [Call::Add("a", 1), Call::Get("a"), Call::Add("a", 1)];
             published.map(|call| fixture.shards.submit(PartitionId(0), call))
         });
         // The published calls' records were appended in the same batch as the earlier call's record.
-        assert_eq!(fixture.batches(), [3]);
+        assert_eq!(fixture.batches(), [1, 3]);
         let sums = published
             .each_mut()
             .map(|published| published.try_response().unwrap().unwrap());
@@ -141,11 +141,11 @@ fn a_shard_is_reloaded_after_a_panic() {
 #[test]
 fn flush_appends_a_call_before_its_response_is_awaited() {
     sim::run(29, |simulation| async move {
-        let fixture = Fixture::with_leader(&simulation).await;
+        let fixture = Fixture::with_segment(&simulation).await;
         let mut added = fixture.shards.submit(PartitionId(0), Call::Add("a", 1));
-        assert!(fixture.batches().is_empty(), "the append waits for other calls");
+        assert_eq!(fixture.batches(), [1], "the append waits for other calls");
         added.flush().await;
-        assert_eq!(fixture.batches(), [1]);
+        assert_eq!(fixture.batches(), [1, 1]);
         assert_eq!(added.response().await.unwrap(), Response::Sum(1));
     });
 }
@@ -153,16 +153,16 @@ fn flush_appends_a_call_before_its_response_is_awaited() {
 #[test]
 fn the_thread_that_holds_the_lock_performs_the_append() {
     sim::run(14, |simulation| async move {
-        let fixture = Fixture::with_leader(&simulation).await;
+        let fixture = Fixture::with_segment(&simulation).await;
         let mut added = Box::pin(fixture.shards.submit(PartitionId(0), Call::Add("a", 1)).response());
         let mut context = Context::from_waker(Waker::noop());
         fixture.shards.while_locked(PartitionId(0), || {
             // The call first yields, and then finds that another thread holds the shards.
             assert!(added.as_mut().poll(&mut context).is_pending());
             assert!(added.as_mut().poll(&mut context).is_pending());
-            assert!(fixture.batches().is_empty());
+            assert_eq!(fixture.batches(), [1]);
         });
-        assert_eq!(fixture.batches(), [1]);
+        assert_eq!(fixture.batches(), [1, 1]);
         assert_eq!(added.await.unwrap(), Response::Sum(1));
     });
 }
@@ -172,7 +172,7 @@ fn concurrent_threads_lose_no_call() {
     const THREADS: i64 = 4;
     const CALLS: i64 = 2_000;
     sim::run(15, |simulation| async move {
-        let fixture = Fixture::with_leader(&simulation).await;
+        let fixture = Fixture::with_segment(&simulation).await;
         let threads = (0..THREADS).map(|_| {
             let shards = fixture.shards.clone();
             std::thread::spawn(move || {
@@ -189,7 +189,7 @@ fn concurrent_threads_lose_no_call() {
         }
         threads.into_iter().for_each(|thread| thread.join().unwrap());
         assert_eq!(fixture.sum("a").await, THREADS * CALLS);
-        assert_eq!(fixture.batches().iter().sum::<i32>(), 8_000);
+        assert_eq!(fixture.batches().iter().sum::<i32>(), 8_001);
     });
 }
 
@@ -555,10 +555,13 @@ fn a_shard_is_reloaded_after_an_unexpected_append_offset() {
         let mut builder = BatchBuilder::new(BatchSpec::default());
         builder.push(Timestamp(1), Some(b"a"), Some(b"10"));
         fixture.append(builder.build());
-        // The call fails because its record is appended at an unexpected offset.
-        assert!(is_not_coordinator(fixture.call(Call::Add("b", 1)).await));
+        // The call was decided without the other writer's record, so it must not be written.
+        assert!(matches!(
+            fixture.call(Call::Add("b", 1)).await,
+            Err(ShardError::Append(_))
+        ));
         fixture.wait_until_idle().await;
-        assert_eq!((fixture.sum("a").await, fixture.sum("b").await), (10, 1));
+        assert_eq!((fixture.sum("a").await, fixture.sum("b").await), (10, 0));
     });
 }
 

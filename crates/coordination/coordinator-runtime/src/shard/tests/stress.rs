@@ -125,6 +125,9 @@ fn no_call_is_lost_or_reordered_while_leaders_change_and_appends_fail() {
         fixture.apply(&topic(&[NODE, OTHER])).await;
         fixture.elect(NODE, &[NODE]).await;
         fixture.wait_until_idle().await;
+        // Create the segment now, because only the simulator's thread can run a queued write.
+        fixture.call(Call::Add("first", 1)).await.unwrap();
+        fixture.wait_until_idle().await;
         let counts = Arc::new(Counts::default());
         let threads: BTreeMap<&str, _> = NAMES
             .into_iter()
@@ -144,7 +147,7 @@ fn no_call_is_lost_or_reordered_while_leaders_change_and_appends_fail() {
             threads.values().all(|thread| thread.is_finished())
         })
         .await;
-        let mut total = 0;
+        let mut total = 1;
         fixture.restart_shards().await;
         while matches!(fixture.call(Call::Get(NAMES[0])).await, Err(ShardError::Loading)) {
             fixture.wait_until_idle().await;

@@ -1,6 +1,8 @@
 //! Tests transactional calls and the messages that a machine sends to other nodes.
 
-use klamm_io::sim;
+use klamm_io::sim::{self, Fault, FaultKind};
+use klamm_log::LogError;
+use klamm_replica::PartitionError;
 use klamm_types::{PartitionId, ProducerEpoch, ProducerId};
 
 use super::fixture::{Fixture, NODE, OTHER, topic};
@@ -86,6 +88,34 @@ fn a_marker_with_an_older_coordinator_epoch_is_rejected() {
         assert_eq!(fixture.sum("a").await, 2);
         fixture.call(end(true, 4)).await.unwrap();
         assert_eq!(fixture.sum("a").await, 4);
+    });
+}
+
+#[test]
+fn only_the_caller_of_a_queued_marker_receives_its_error() {
+    sim::run(24, |simulation| async move {
+        let fixture = Fixture::with_leader(&simulation).await;
+        for coordinator_epoch in [Some(3), None] {
+            let added = fixture.call(Call::AddInTransaction(transaction(&fixture), "a", 2));
+            added.await.unwrap();
+            if let Some(coordinator_epoch) = coordinator_epoch {
+                fixture.call(end(true, coordinator_epoch)).await.unwrap();
+            }
+        }
+        fixture.disk().inject(Fault::on_every_change(FaultKind::Hang));
+        let calls =
+            [end(true, 2), end(false, 4), Call::Get("a")].map(|call| fixture.shards.submit(PartitionId(0), call));
+        fixture.wait_until_idle().await;
+        fixture.disk().clear_faults();
+        for (index, call) in calls.into_iter().enumerate() {
+            let Err(ShardError::Append(error)) = call.response().await else {
+                panic!("call {index} did not fail");
+            };
+            let is_fenced = matches!(*error, PartitionError::Log(LogError::TransactionCoordinatorFenced(_)));
+            assert_eq!(is_fenced, index == 0, "{error}");
+        }
+        fixture.wait_until_idle().await;
+        assert_eq!(fixture.sum("a").await, 2);
     });
 }
 

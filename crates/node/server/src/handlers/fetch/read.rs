@@ -260,7 +260,7 @@ impl Fetch {
             for partition in ready {
                 if let Some((cold, request)) = self.find_cold_read(&partition, &indexes) {
                     // This read only fills the page cache. The one below reports any error.
-                    let load = move || drop(cold.read_unless_hung(request));
+                    let load = move || drop(cold.read(request));
                     Box::pin(session.broker.io.disk_threads.read_cold(load)).await;
                 }
                 self.read_ready(subscriber, partition, &mut indexes);

@@ -5,19 +5,24 @@ use std::sync::Arc;
 
 use klamm_log::AppendOrigin;
 use klamm_records::validate::Budget;
-use klamm_replica::{Append, AppendResult, Partition, PartitionError, Submission, batch_fetch_wakeups};
+use klamm_replica::{
+    Append, AppendResult, AppendResults, Lease, Partition, PartitionError, PendingWrite, Submission,
+    batch_fetch_wakeups,
+};
 use klamm_types::ErrorCode;
 
-use super::state::{CopiedRecords, PartitionAppend, PendingCommit};
+use super::state::{PartitionAppend, PendingCommit};
 use crate::broker::Broker;
 use crate::error_code::map_partition_error;
 
 /// A partition, and whether the append uses acks=all. Appends with the same destination are merged.
 type Destination = (*const Partition, bool);
 
-/// The batches whose append needs a sync, each with its index among the appends. A partition's batches are adjacent
-/// and in order.
-pub(super) type PostponedBatches = Vec<(usize, CopiedRecords)>;
+/// An append that waits for the disk, with the indexes of its batches among the appends.
+pub(super) struct QueuedAppend {
+    indexes: Vec<usize>,
+    write: PendingWrite<AppendResults>,
+}
 
 /// Validates the records on the network thread. Returns `false` if validation would exceed that thread's work budget.
 pub(super) fn check_within(append: &PartitionAppend, budget: &mut Budget, records: &mut Submission<'_>) -> bool {
@@ -33,17 +38,17 @@ pub(super) fn check_within(append: &PartitionAppend, budget: &mut Budget, record
     records.checked.is_some()
 }
 
-/// Appends all records, with one write per partition, and stores the results in `appends`. Returns the batches that
-/// remain for [`append_postponed`].
+/// Appends all records, with one write per partition, and stores the results in `appends`. Returns the appends that
+/// remain for [`finish_queued`].
 pub(super) fn append_all(
     broker: &Broker,
     appends: &mut [PartitionAppend],
     mut records: Vec<Submission<'_>>,
-) -> PostponedBatches {
-    let mut postponed = Vec::new();
+) -> Vec<QueuedAppend> {
+    let mut queued = Vec::new();
     if appends.len() == 1 {
-        append_to_partition(broker, appends, &[(None, 0)], &mut records, &mut postponed);
-        return postponed;
+        append_to_partition(broker, appends, &[(None, 0)], &mut records, &mut queued);
+        return queued;
     }
     let destinations = appends.iter().map(destination);
     let mut order: Vec<(Option<Destination>, usize)> = destinations.zip(0..).collect();
@@ -55,7 +60,7 @@ pub(super) fn append_all(
         for entries in order.chunk_by(|(a, _), (b, _)| a == b) {
             batches.clear();
             batches.extend(entries.iter().map(|(_, index)| mem::take(&mut records[*index])));
-            append_to_partition(broker, appends, entries, &mut batches, &mut postponed);
+            append_to_partition(broker, appends, entries, &mut batches, &mut queued);
         }
     };
     if bytes <= BATCHED_WAKEUP_BYTES_MAX {
@@ -63,56 +68,14 @@ pub(super) fn append_all(
     } else {
         append_each();
     }
-    postponed
+    queued
 }
 
-/// Groups the postponed batches by partition, so that each group can run under the sync limit of its disk.
-pub(super) fn split_by_partition(
-    appends: &[PartitionAppend],
-    postponed: PostponedBatches,
-) -> Vec<(Arc<Partition>, PostponedBatches)> {
-    let mut groups: Vec<(Arc<Partition>, PostponedBatches)> = Vec::new();
-    for (index, records) in postponed {
-        let Some(partition) = &appends[index].partition else {
-            continue;
-        };
-        match groups.last_mut() {
-            Some((last, batches)) if Arc::ptr_eq(last, partition) => batches.push((index, records)),
-            _ => groups.push((partition.clone(), vec![(index, records)])),
-        }
-    }
-    groups
-}
-
-/// Appends the batches that need a sync. Blocks on disk I/O.
-pub(super) fn append_postponed(broker: &Broker, appends: &mut [PartitionAppend], postponed: PostponedBatches) {
-    // After an error that is not specific to its batch, later batches must not be appended ahead of the retry.
-    let mut failed: Option<(Arc<Partition>, PartitionError)> = None;
-    for (index, (mut bytes, checked)) in postponed {
-        let append = &mut appends[index];
-        let Some(partition) = append.partition.clone() else {
-            continue;
-        };
-        if let Some((_, error)) = failed.as_ref().filter(|(failed, _)| Arc::ptr_eq(failed, &partition)) {
-            record_result(append, broker, Err(error));
-        } else {
-            let batch = Submission {
-                bytes: &mut bytes,
-                checked,
-                verification: append.verification,
-            };
-            let appended = partition.sync_and_append(batch, append_options(append));
-            record_result(append, broker, appended.as_ref());
-            let error = appended.err().filter(|error| match error {
-                PartitionError::Log(error) => error.is_shortage(),
-                _ => true,
-            });
-            failed = error.map(|error| (partition.clone(), error));
-        }
-        broker
-            .metrics
-            .topics
-            .count_produces(&partition, std::iter::once(append.reply.error_code));
+/// Waits for the queued appends, however long their disks take, and stores the results in `appends`.
+pub(super) async fn finish_queued(broker: &Broker, appends: &mut [PartitionAppend], queued: Vec<QueuedAppend>) {
+    for QueuedAppend { indexes, write } in queued {
+        let results = write.result().await;
+        record_results(broker, appends, indexes.into_iter(), &results);
     }
 }
 
@@ -122,45 +85,48 @@ fn append_to_partition(
     appends: &mut [PartitionAppend],
     entries: &[(Option<Destination>, usize)],
     batches: &mut [Submission<'_>],
-    postponed: &mut PostponedBatches,
+    queued: &mut Vec<QueuedAppend>,
 ) {
     let Some(first) = entries.first().map(|(_, index)| &appends[*index]) else {
         return;
     };
-    let Some(partition) = first.partition.clone() else {
+    let Some(partition) = &first.partition else {
         return;
     };
+    let options = append_options(first);
     for ((_, index), batch) in entries.iter().zip(batches.iter_mut()) {
         batch.verification = appends[*index].verification;
     }
-    // Batches with a different `acks` must not overtake the postponed batches of their partition.
-    let last_postponed = postponed
-        .last()
-        .and_then(|(index, _)| appends[*index].partition.as_ref());
-    let attempt = if last_postponed.is_some_and(|last| Arc::ptr_eq(last, &partition)) {
-        Ok(None)
-    } else {
-        partition.try_append_all(batches, append_options(first))
-    };
-    match attempt {
-        Ok(None) => {
-            let copies = batches
-                .iter_mut()
-                .map(|batch| (batch.bytes.to_vec(), batch.checked.take()));
-            postponed.extend(entries.iter().map(|(_, index)| *index).zip(copies));
-            return;
-        }
-        Ok(Some(results)) => {
-            for ((_, index), appended) in entries.iter().zip(&results) {
-                record_result(&mut appends[*index], broker, appended.as_ref());
-            }
-        }
-        Err(e) => entries
-            .iter()
-            .for_each(|(_, index)| record_result(&mut appends[*index], broker, Err(&e))),
+    let indexes = entries.iter().map(|(_, index)| *index);
+    let mut write = partition.append(batches, options);
+    match write.try_result() {
+        Some(results) => record_results(broker, appends, indexes, &results),
+        None => queued.push(QueuedAppend {
+            indexes: indexes.collect(),
+            write,
+        }),
     }
-    let error_codes = entries.iter().map(|(_, index)| appends[*index].reply.error_code);
-    broker.metrics.topics.count_produces(&partition, error_codes);
+}
+
+/// Records the results of one partition's write, whose batches have these `indexes` in `appends`.
+fn record_results(
+    broker: &Broker,
+    appends: &mut [PartitionAppend],
+    indexes: impl Iterator<Item = usize> + Clone,
+    results: &Result<AppendResults, PartitionError>,
+) {
+    for (position, index) in indexes.clone().enumerate() {
+        let result = results.as_ref().and_then(|results| results[position].as_ref());
+        record_result(&mut appends[index], broker, result);
+    }
+    if let Some(partition) = indexes
+        .clone()
+        .next()
+        .and_then(|index| appends[index].partition.as_ref())
+    {
+        let error_codes = indexes.map(|index| appends[index].reply.error_code);
+        broker.metrics.topics.count_produces(partition, error_codes);
+    }
 }
 
 fn append_options(append: &PartitionAppend) -> Append {
@@ -188,7 +154,7 @@ fn record_result(append: &mut PartitionAppend, broker: &Broker, appended: Result
             let mut failure = map_partition_error(e);
             failure.cause.get_or_insert_with(|| e.to_string().into());
             if includes_log_start(failure.code) {
-                failure.log_start_offset = append.partition.as_ref().and_then(|lookup| lookup.try_status()?.start);
+                failure.log_start_offset = append.partition.as_ref().and_then(|lookup| lookup.log_start_offset());
             }
             return append.reject(failure);
         }
@@ -199,7 +165,7 @@ fn record_result(append: &mut PartitionAppend, broker: &Broker, appended: Result
     append.reply.log_start_offset = appended.info.log_start_offset.0;
     let must_wait = match append.acks {
         -1 => !appended.is_committed,
-        1 => !appended.is_flushed,
+        1 => !appended.is_flushed || broker.lease() != Lease::Valid,
         _ => false,
     };
     if must_wait {

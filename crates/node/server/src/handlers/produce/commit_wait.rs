@@ -1,5 +1,5 @@
 //! Stage 6 of Produce: waits for the in-sync replicas, or with acks=1 for the leader's flush if `flush.messages`
-//! requires one.
+//! requires one. A leader without a lease may have been replaced, so it also waits for its followers with acks=1 (decision 37).
 
 use std::time::Duration;
 
@@ -8,10 +8,11 @@ use klamm_replica::{Commit, Events, Wake};
 use klamm_types::ErrorCode;
 
 use super::state::{PartitionAppend, PendingCommit};
+use crate::broker::Broker;
 
 /// Waits until the append to each partition of a request has been committed or has failed. Appends that are still pending
 /// at the timeout get an error.
-pub(super) async fn wait_for_commits(mut appends: Vec<&mut PartitionAppend>, time_left: Duration) {
+pub(super) async fn wait_for_commits(mut appends: Vec<&mut PartitionAppend>, broker: &Broker, time_left: Duration) {
     appends.retain(|append| append.pending_commit.is_some());
     let wake = Wake::with_slots(appends.len());
     let waits_for_replicas = appends.iter().any(|append| {
@@ -19,33 +20,44 @@ pub(super) async fn wait_for_commits(mut appends: Vec<&mut PartitionAppend>, tim
             .pending_commit
             .is_some_and(|pending_commit| pending_commit.is_acks_all)
     });
+    let events = if waits_for_replicas {
+        Events::OF_COMMIT
+    } else {
+        Events::OF_LEADER_WRITE
+    };
     let park = |(slot, append): (usize, &&mut PartitionAppend)| {
         let partition = append.partition.as_ref();
-        partition.map(|partition| partition.wait_queue().park(&wake, slot, Events::OF_COMMIT))
+        partition.map(|partition| partition.wait_queue().park(&wake, slot, events))
     };
     let mut parked: Vec<_> = appends.iter().enumerate().map(park).collect();
     let all = async {
         let mut ready: Vec<usize> = (0..appends.len()).collect();
         loop {
             for slot in ready {
-                if is_complete(appends[slot]) {
+                if is_complete(appends[slot], broker) {
                     parked[slot] = None;
                 }
             }
             if parked.iter().all(Option::is_none) {
                 return;
             }
-            wake.woken().await;
-            ready = wake.take_ready();
+            ready = if waits_for_replicas {
+                wake.woken().await;
+                wake.take_ready()
+            } else {
+                // No event announces that the lease was renewed.
+                let _ = time::timeout(LEASE_POLL_INTERVAL, wake.woken()).await;
+                (0..appends.len()).collect()
+            };
         }
     };
-    // The producer's timeout applies only to replication. A local flush either completes or fails.
+    // The producer's timeout applies only to replication. With acks=1, Kafka never times out.
     if !waits_for_replicas {
         return all.await;
     }
     if time::timeout(time_left, all).await.is_err() {
         for append in appends {
-            if !is_complete(append) {
+            if !is_complete(append, broker) {
                 fail(append, ErrorCode::REQUEST_TIMED_OUT);
             }
         }
@@ -53,7 +65,7 @@ pub(super) async fn wait_for_commits(mut appends: Vec<&mut PartitionAppend>, tim
 }
 
 /// Returns whether the append no longer has to wait for its commit. Queries the partition if the append is still pending.
-pub(super) fn is_complete(append: &mut PartitionAppend) -> bool {
+pub(super) fn is_complete(append: &mut PartitionAppend, broker: &Broker) -> bool {
     let (Some(pending_commit), Some(partition)) = (append.pending_commit, &append.partition) else {
         return true;
     };
@@ -65,7 +77,7 @@ pub(super) fn is_complete(append: &mut PartitionAppend) -> bool {
     let commit = if is_acks_all {
         partition.commit_of(last_offset, leader_epoch)
     } else {
-        partition.flush_of(last_offset, leader_epoch)
+        partition.flush_of(last_offset, leader_epoch, broker.lease())
     };
     match commit {
         Commit::Waiting => false,
@@ -85,3 +97,5 @@ fn fail(append: &mut PartitionAppend, error: ErrorCode) {
     append.pending_commit = None;
     append.reply.error_code = error.0;
 }
+
+const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(100);

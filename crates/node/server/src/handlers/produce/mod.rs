@@ -15,7 +15,7 @@
 //! | [`metadata_wait`] | waits for partitions that this broker does not know yet | all are known |
 //! | [`verification`] | verifies transactions with their coordinators | they have already written to the partitions |
 //! | [`schemas`] | validates records against the schema registry | no topic enables it |
-//! | [`mod@append`] | validates and appends the batches | |
+//! | [`mod@append`] | validates and appends the batches, and waits for a slow disk | |
 //! | [`commit_wait`] | waits for replication or a flush | the records are already committed |
 //! | [`response`] | encodes each response | |
 
@@ -37,14 +37,14 @@ use klamm_records::validate::Budget;
 use klamm_registry_runtime::validation::Stage;
 use klamm_replica::Submission;
 
-use self::append::{PostponedBatches, append_all, append_postponed, check_within, split_by_partition};
+use self::append::{QueuedAppend, append_all, check_within, finish_queued};
 use self::commit_wait::{is_complete, wait_for_commits};
 use self::metadata_wait::{has_pending_partitions, wait_for_partitions};
 use self::parsing::add_request;
 use self::response::respond;
 use self::schemas::{fail_overtaking_batches, fail_remaining, has_validated_topics, run_stage};
 use self::state::{CopiedRecords, RequestGroup};
-use self::verification::{PendingVerification, collect_claims, verify_claims};
+use self::verification::{StartedVerification, start_verifications, verify_claims};
 use crate::broker::Broker;
 use crate::request::{Client, DeferredResponses, HandlerOutcome, IncomingRequest, RequestError, ResponseBuffer};
 use crate::session::Session;
@@ -90,9 +90,9 @@ pub(crate) fn handle_together(
             copy_records(records),
         )));
     }
-    let claims = collect_claims(&mut group, broker, records.iter().map(|submission| &*submission.bytes));
-    if !claims.is_empty() {
-        let appending = verify_and_append(group, broker.clone(), claims, copy_records(records));
+    let started = start_verifications(&group, broker, records.iter().map(|submission| &*submission.bytes));
+    if !started.is_empty() {
+        let appending = verify_and_append(group, broker.clone(), started, copy_records(records));
         return Ok(HandlerOutcome::defer_responses(appending));
     }
     check_schemas_and_append(group, broker, records, out)
@@ -105,18 +105,18 @@ async fn wait_and_append(
     records: Vec<CopiedRecords>,
 ) -> DeferredResponses {
     wait_for_partitions(&mut group, &broker, &records).await;
-    let claims = collect_claims(&mut group, &broker, records.iter().map(|(bytes, _)| bytes.as_slice()));
-    verify_and_append(group, broker, claims, records).await
+    let started = start_verifications(&group, &broker, records.iter().map(|(bytes, _)| bytes.as_slice()));
+    verify_and_append(group, broker, started, records).await
 }
 
 /// Verifies with the coordinators that the partitions belong to their transactions, and appends the verified records.
 async fn verify_and_append(
     mut group: RequestGroup,
     broker: Arc<Broker>,
-    claims: Vec<PendingVerification>,
+    started: Vec<StartedVerification>,
     mut records: Vec<CopiedRecords>,
 ) -> DeferredResponses {
-    verify_claims(&mut group, &broker, &claims).await;
+    verify_claims(&mut group, &broker, started).await;
     let mut responses = ResponseBuffer::default();
     let next = check_schemas_and_append(group, &broker, to_submissions(&mut records), &mut responses);
     DeferredResponses { responses, next }
@@ -216,13 +216,9 @@ fn validate_and_append(
             copy_records(records),
         )));
     }
-    let postponed = append_all(broker, group.appends.make_contiguous(), records);
-    if !postponed.is_empty() {
-        return Ok(HandlerOutcome::offload(finish_appends(
-            group,
-            broker.clone(),
-            postponed,
-        )));
+    let queued = append_all(broker, group.appends.make_contiguous(), records);
+    if !queued.is_empty() {
+        return Ok(HandlerOutcome::offload(finish_appends(group, broker.clone(), queued)));
     }
     write_responses(group, broker, out)
 }
@@ -235,30 +231,23 @@ async fn append_offloaded(
 ) -> DeferredResponses {
     let job_broker = broker.clone();
     let job = move || {
-        let postponed = append_all(
+        let queued = append_all(
             &job_broker,
             group.appends.make_contiguous(),
             to_submissions(&mut records),
         );
-        (group, postponed)
+        (group, queued)
     };
-    let (group, postponed) = broker.io.disk_threads.compute(job).await;
-    finish_appends(group, broker, postponed).await
+    let (group, queued) = broker.io.disk_threads.compute(job).await;
+    finish_appends(group, broker, queued).await
 }
 
-/// Appends the postponed batches on a disk thread, and writes the responses that are ready.
-async fn finish_appends(
-    mut group: RequestGroup,
-    broker: Arc<Broker>,
-    postponed: PostponedBatches,
-) -> DeferredResponses {
-    for (partition, batches) in split_by_partition(group.appends.make_contiguous(), postponed) {
-        let job_broker = broker.clone();
-        let job = move || {
-            append_postponed(&job_broker, group.appends.make_contiguous(), batches);
-            group
-        };
-        group = partition.sync_limit().run(&broker.io.disk_threads, job).await;
+/// Waits for the queued appends, and writes the responses that are ready.
+async fn finish_appends(mut group: RequestGroup, broker: Arc<Broker>, queued: Vec<QueuedAppend>) -> DeferredResponses {
+    if !queued.is_empty() {
+        finish_queued(&broker, group.appends.make_contiguous(), queued).await;
+        // As in Kafka, the producer's timeout limits the wait for the followers, and not for the leader's disk.
+        group.arrived = broker.io.clock.monotonic();
     }
     let mut responses = ResponseBuffer::default();
     let next = write_responses(group, &broker, &mut responses);
@@ -274,7 +263,7 @@ fn write_responses(
 ) -> Result<HandlerOutcome, RequestError> {
     while let Some(request) = group.requests.front() {
         let mut appends = group.appends.iter_mut().take(request.partitions_count());
-        if !appends.all(is_complete) {
+        if !appends.all(|append| is_complete(append, broker)) {
             return Ok(defer_until_committed(group, broker.clone()));
         }
         if let Some(request) = group.requests.pop_front() {
@@ -290,7 +279,7 @@ fn defer_until_committed(mut group: RequestGroup, broker: Arc<Broker>) -> Handle
         if let Some(first) = group.requests.front() {
             let time_left = group.arrived.plus(first.timeout).since(broker.io.clock.monotonic());
             let appends = group.appends.iter_mut().take(first.partitions_count());
-            wait_for_commits(appends.collect(), time_left).await;
+            wait_for_commits(appends.collect(), &broker, time_left).await;
             let latency = broker.io.clock.monotonic().since(group.arrived);
             broker.metrics.commit_latency.record(latency);
         }

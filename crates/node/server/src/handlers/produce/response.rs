@@ -58,7 +58,8 @@ pub(super) fn respond(
             ..Default::default()
         });
     }
-    out.mute(request.quota_throttle_ms);
+    // Muting also slows down clients that ignore the throttle time or receive no response.
+    out.mute(response.throttle_time_ms);
     match request.acks {
         // Closing the connection is the only way to signal an error with acks=0.
         0 if failures > 0 => {

@@ -3,86 +3,126 @@
 //! hanging transaction.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use klamm_config::keys;
 use klamm_coordinator_runtime::TransactionClaim;
+use klamm_log::VerificationGuard;
 use klamm_records::BatchHeader;
+use klamm_replica::PendingWrite;
 use klamm_transactions::Producer;
 use klamm_types::{ErrorCode, TopicPartition};
 
 use super::state::RequestGroup;
 use crate::broker::Broker;
-use crate::error_code::{Failure, map_verification_error};
+use crate::error_code::{Failure, map_partition_error, map_verification_error};
 
-/// A producer's claim that partitions belong to its transaction, and the version of its Produce request.
-pub(super) struct PendingVerification {
-    claim: TransactionClaim,
+/// A transactional batch whose partition may not belong to its transaction yet.
+pub(super) struct StartedVerification {
+    /// The index among the group's appends.
+    index: usize,
+    transactional_id: Arc<str>,
+    producer: Producer,
+    /// The version of the Produce request.
     version: i16,
+    guard: Guard,
 }
 
-/// Returns the transaction claims that must be verified before the records are appended. The list is usually empty.
-pub(super) fn collect_claims<'a>(
-    group: &mut RequestGroup,
+enum Guard {
+    Known(VerificationGuard),
+    /// The partition decides whether it needs a verification once its earlier writes have finished.
+    Queued(PendingWrite<Option<VerificationGuard>>),
+}
+
+/// Returns the batches that may have to be verified before they are appended. The list is usually empty.
+pub(super) fn start_verifications<'a>(
+    group: &RequestGroup,
     broker: &Broker,
     records: impl Iterator<Item = &'a [u8]>,
-) -> Vec<PendingVerification> {
-    let mut claims: Vec<PendingVerification> = Vec::new();
-    let mut appends = group.appends.iter_mut().zip(records);
+) -> Vec<StartedVerification> {
+    let mut started = Vec::new();
+    let mut appends = group.appends.iter().zip(records).enumerate();
     for request in &group.requests {
         let request_appends = appends.by_ref().take(request.partitions_count());
         let Some(id) = &request.transactional_id else {
             request_appends.for_each(drop);
             continue;
         };
-        let adds_partitions = request.to.version >= FIRST_VERSION_ADDING_PARTITIONS;
+        let version = request.to.version;
+        let adds_partitions = version >= FIRST_VERSION_ADDING_PARTITIONS;
         let is_verified = adds_partitions
             || broker
                 .configs
                 .node()
                 .get(keys::TRANSACTION_PARTITION_VERIFICATION_ENABLE);
-        for (append, records) in request_appends.filter(|_| is_verified) {
+        for (index, (append, records)) in request_appends.filter(|_| is_verified) {
             let (Some(partition), Ok(Some(header))) = (&append.partition, BatchHeader::parse(records)) else {
                 continue;
             };
             if !header.is_transactional() {
                 continue;
             }
-            // An error from starting the verification can be ignored, because the append to that partition then fails too.
             let producer = Producer {
                 id: header.producer_id(),
                 epoch: header.producer_epoch(),
             };
             let first = (producer.id, producer.epoch, header.base_sequence());
-            append.verification = partition.start_verification(first, adds_partitions).unwrap_or_default();
-            if append.verification.is_none() {
-                continue;
-            }
-            let is_same = |existing: &&mut PendingVerification| {
-                existing.version == request.to.version && existing.claim.producer == producer
+            let mut pending = partition.start_verification(first, adds_partitions);
+            let guard = match pending.try_result() {
+                Some(Ok(Some(guard))) => Guard::Known(guard),
+                // An error can be ignored, because the append to that partition then fails too.
+                Some(Ok(None) | Err(_)) => continue,
+                None => Guard::Queued(pending),
             };
-            match claims.iter_mut().find(is_same) {
-                Some(existing) => drop(existing.claim.partitions.insert(partition.name().clone())),
-                None => claims.push(PendingVerification {
-                    claim: TransactionClaim {
-                        transactional_id: id.clone(),
-                        producer,
-                        partitions: BTreeSet::from([partition.name().clone()]),
-                        adds_partitions,
-                    },
-                    version: request.to.version,
-                }),
+            started.push(StartedVerification {
+                index,
+                transactional_id: id.clone(),
+                producer,
+                version,
+                guard,
+            });
+        }
+    }
+    started
+}
+
+/// Verifies the batches with the coordinators, and rejects the records of the partitions that fail.
+pub(super) async fn verify_claims(group: &mut RequestGroup, broker: &Broker, started: Vec<StartedVerification>) {
+    // Each producer's claim that partitions belong to its transaction, with the version of its request.
+    let mut claims: Vec<(TransactionClaim, i16)> = Vec::new();
+    for started in started {
+        let append = &mut group.appends[started.index];
+        append.verification = match started.guard {
+            Guard::Known(guard) => Some(guard),
+            Guard::Queued(pending) => pending.result().await.unwrap_or_else(|error| {
+                // The broker may lead the partition again by the time of the append, which would then lack the guard.
+                append.set_partition(Err(map_partition_error(&error)));
+                None
+            }),
+        };
+        let Some(partition) = append.partition.as_ref().filter(|_| append.verification.is_some()) else {
+            continue;
+        };
+        let is_same = |(claim, version): &&mut (TransactionClaim, i16)| {
+            *version == started.version && claim.producer == started.producer
+        };
+        match claims.iter_mut().find(is_same) {
+            Some((claim, _)) => drop(claim.partitions.insert(partition.name().clone())),
+            None => {
+                let claim = TransactionClaim {
+                    transactional_id: started.transactional_id,
+                    producer: started.producer,
+                    partitions: BTreeSet::from([partition.name().clone()]),
+                    adds_partitions: started.version >= FIRST_VERSION_ADDING_PARTITIONS,
+                };
+                claims.push((claim, started.version));
             }
         }
     }
-    claims
-}
-
-/// Verifies the claims with the coordinators, and rejects the records of the partitions that fail.
-pub(super) async fn verify_claims(group: &mut RequestGroup, broker: &Broker, claims: &[PendingVerification]) {
-    for PendingVerification { claim, version } in claims {
-        let errors = broker.resources.verify_transaction(claim).await;
+    for (claim, version) in claims {
+        let errors = broker.resources.verify_transaction(&claim).await;
         if !errors.is_empty() {
-            reject_unverified(group, &errors, *version);
+            reject_unverified(group, &errors, version);
         }
     }
 }
