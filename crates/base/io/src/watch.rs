@@ -85,11 +85,20 @@ impl<T> Sender<T> {
     }
 
     pub fn send_modify(&self, modify: impl FnOnce(&mut T)) {
+        self.send_if_modified(|value| {
+            modify(value);
+            true
+        });
+    }
+
+    /// Modifies the value, and notifies the receivers only if `modify` returns `true`.
+    pub fn send_if_modified(&self, modify: impl FnOnce(&mut T) -> bool) {
         let mut state = self.0.state.write();
-        modify(&mut state.value);
-        state.version += 1;
-        drop(state);
-        self.0.changed.notify_waiters();
+        if modify(&mut state.value) {
+            state.version += 1;
+            drop(state);
+            self.0.changed.notify_waiters();
+        }
     }
 }
 

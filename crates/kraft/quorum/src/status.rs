@@ -18,6 +18,9 @@ pub struct QuorumStatus {
     pub has_resigned: bool,
     /// Whether this node is the leader or has had recent contact with it.
     pub has_live_leader: bool,
+    /// The time of the last contact with the leader or, on the leader, with a majority. A change of only this field notifies no
+    /// watcher.
+    pub contacted_at: Option<Monotonic>,
     /// The offset below which all records are committed. It is `None` until a leader's epoch has a committed record.
     pub high_watermark: Option<Offset>,
     /// The highest high watermark that a leader has reported. On a lagging node it exceeds `high_watermark`, which is
@@ -80,10 +83,13 @@ impl QuorumStatus {
     /// Returns whether the metadata cannot change, because no majority of voters is reachable or because this node
     /// leads and cannot write to its disk.
     pub fn is_stalled(&self) -> bool {
+        self.lacks_majority() || (!self.voters.is_empty() && self.is_leader && self.disk_blocked_since.is_some())
+    }
+
+    /// Returns whether so many voters refuse connections that no controller can be elected.
+    pub fn lacks_majority(&self) -> bool {
         let is_reachable = |voter: &&Voter| !self.unreachable.contains(&voter.key.id);
-        let lacks_majority = 2 * self.voters.iter().filter(is_reachable).count() <= self.voters.len();
-        let is_disk_blocked = self.is_leader && self.disk_blocked_since.is_some();
-        !self.voters.is_empty() && (lacks_majority || is_disk_blocked)
+        !self.voters.is_empty() && 2 * self.voters.iter().filter(is_reachable).count() <= self.voters.len()
     }
 }
 

@@ -442,9 +442,12 @@ impl Quorum {
             let voters: Vec<String> = status.voters.ids().iter().map(ToString::to_string).collect();
             info!(voters = voters.join(","), "the voter set of the quorum has changed");
         }
-        if *self.status.borrow() != status {
-            self.status.send_replace(status);
-        }
+        self.status.send_if_modified(|published| {
+            published.contacted_at = status.contacted_at;
+            let has_changed = *published != status;
+            *published = status;
+            has_changed
+        });
     }
 
     /// Deletes the segments and snapshots that retention no longer keeps.
@@ -505,6 +508,7 @@ fn build_status(raft: &Raft, now_ms: u64, hold: Option<u64>, previous: Option<&Q
         is_leader: raft.is_leader(),
         has_resigned: raft.role() == RoleName::Resigned,
         has_live_leader: raft.has_live_leader(now_ms),
+        contacted_at: raft.contacted_at().map(at_ms),
         high_watermark: raft.log().high_watermark(),
         reported_high_watermark: raft.log().reported_high_watermark(),
         end: raft.log().end(),

@@ -174,6 +174,21 @@ impl Raft {
         }
     }
 
+    /// Returns when a follower last had a response from its leader, or a leader had fetches from a majority. The result may be
+    /// earlier than that, but never later.
+    pub fn contacted_at(&self) -> Option<u64> {
+        let timeouts = &self.config.timeouts;
+        match &self.role {
+            Role::Follower(follower) if follower.has_fetched => {
+                follower.fetch_deadline.checked_sub(timeouts.fetch_timeout_ms)
+            }
+            Role::Leader(leader) => leader
+                .check_quorum_deadline
+                .checked_sub(timeouts.check_quorum_timeout_ms()),
+            _ => None,
+        }
+    }
+
     pub fn role(&self) -> RoleName {
         match &self.role {
             Role::Unattached(_) => RoleName::Unattached,

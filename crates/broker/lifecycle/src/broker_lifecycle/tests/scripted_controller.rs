@@ -52,6 +52,7 @@ pub(crate) fn quorum_with_leader() -> QuorumStatus {
         is_leader: false,
         has_resigned: false,
         has_live_leader: true,
+        contacted_at: None,
         high_watermark: None,
         reported_high_watermark: Offset::ZERO,
         end: OffsetAndEpoch::default(),
