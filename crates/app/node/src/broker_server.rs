@@ -98,6 +98,7 @@ impl BrokerServer {
         BrokerWatchdog::start(shared, &replicas, &session, &threads, &subscribers.assignments);
         let fetcher_threads = background.enter(|| start_replication(shared, &replicas, incarnation.id))?;
         let applied = start_applying_metadata(io, config, &replicas, updates.replicas, subscribers, background);
+        start_lease(shared, &session, &applied);
         let lifecycle = membership::register_broker(shared, &replicas, incarnation, &addresses, updates.lifecycle);
         load_bar::show(&io.tasks, replicas.watch_loading(), lifecycle.watch());
         agent.inspect(|agent| agent.observe(&lifecycle, &replicas));
@@ -273,6 +274,20 @@ fn start_session(shared: &SharedServer) -> BrokerSession {
     BrokerSession::new(shared.config.duration(keys::BROKER_SESSION_TIMEOUT_MS))
         .with_quorum(shared.quorum.watch())
         .with_contact_checks(&shared.io, SelfHealingConfig::new(&shared.config).fetch_period)
+}
+
+/// Without self-healing, a leader is replaced no earlier than in Kafka, and needs no lease.
+fn start_lease(shared: &SharedServer, session: &BrokerSession, applied: &watch::Receiver<Offset>) {
+    let healing = SelfHealingConfig::new(&shared.config);
+    if healing.is_enabled {
+        // The session starts at the last heartbeat, which can be a whole interval older than the last metadata fetch.
+        let heartbeat_interval = shared.config.duration(keys::BROKER_HEARTBEAT_INTERVAL_MS);
+        let session_left = session.timeout().saturating_sub(heartbeat_interval);
+        let silence_timeout = healing
+            .silence_timeout
+            .map_or(session_left, |timeout| timeout.min(session_left));
+        session.start_lease(&shared.io, silence_timeout, applied.clone());
+    }
 }
 
 fn open_replicas(

@@ -11,6 +11,9 @@ use std::time::Duration;
 use klamm_io::{Io, Monotonic, TaskKind, time, watch};
 use klamm_quorum::QuorumStatus;
 use klamm_replica::Lease;
+use klamm_types::Offset;
+
+use crate::leader_lease::{LEASE_CHECK_INTERVAL, LeaderLease, LeaseInput};
 
 /// The broker's view of its session. Clones share it.
 #[derive(Clone, Debug)]
@@ -88,6 +91,22 @@ impl BrokerSession {
                 .is_none_or(|quorum| quorum.borrow().has_live_leader);
             self.in_contact_until
                 .store(if has_contact { until.0 } else { 0 }, Ordering::Relaxed);
+        }
+    }
+
+    /// Makes the broker's lease depend on its contact with the controller, which fences it after `silence_timeout`. `applied` is
+    /// the offset of the last metadata record that the partitions reflect.
+    pub fn start_lease(&self, io: &Io, silence_timeout: Duration, applied: watch::Receiver<Offset>) {
+        let lease = LeaderLease::new(io.clock.monotonic(), silence_timeout, self.timeout);
+        let renewals = self.clone().renew_lease(io.clone(), lease, applied);
+        io.tasks.child("leader-lease").spawn(TaskKind::IsrMaintenance, renewals);
+    }
+
+    async fn renew_lease(self, io: Io, mut lease: LeaderLease, applied: watch::Receiver<Offset>) {
+        while let Some(quorum) = &self.quorum {
+            let input = LeaseInput::new(io.clock.monotonic(), &quorum.borrow(), *applied.borrow());
+            self.lease_expires_at.store(lease.check(input).0, Ordering::Relaxed);
+            time::sleep(LEASE_CHECK_INTERVAL).await;
         }
     }
 

@@ -15,6 +15,7 @@ mod controller_registration;
 mod directory_assignments;
 mod fencing_check;
 mod large_packet_check;
+mod leader_lease;
 mod msk_iam;
 mod node_properties;
 mod stored_names;

@@ -1,0 +1,206 @@
+//! The time for which a broker knows that no controller has replaced it as a partition leader for silence (decision 37).
+//!
+//! A Klamm controller fences a broker after a few seconds without a metadata fetch. A broker that wakes from a longer pause
+//! would otherwise acknowledge its queued `acks=1` writes, and then truncate them.
+
+use std::time::Duration;
+
+use klamm_io::Monotonic;
+use klamm_quorum::QuorumStatus;
+use klamm_types::Offset;
+
+/// The interval between two calls of [`LeaderLease::check`].
+pub(crate) const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+#[derive(Debug)]
+pub(crate) struct LeaderLease {
+    /// The time after a contact during which the controller cannot fence this broker.
+    term: Duration,
+    /// The number of checks without a renewal after which Kafka would have fenced this broker too.
+    outage_checks: u32,
+    expires_at: Monotonic,
+    checked_at: Monotonic,
+    /// The newest contact. The response may have waited in a socket during a pause, so it proves nothing by itself.
+    contacted_at: Option<Monotonic>,
+    /// A time after which a request has reached the controller, and the log end offset that the broker must apply first.
+    confirmation: Option<(Monotonic, Offset)>,
+    /// The first confirmation since the lease expired.
+    recovered_at: Option<Monotonic>,
+    unconfirmed_checks: u32,
+}
+
+/// What a broker knows about the quorum at one check.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LeaseInput {
+    pub(crate) now: Monotonic,
+    pub(crate) contacted_at: Option<Monotonic>,
+    /// The end offset of the local metadata log.
+    pub(crate) log_end: Offset,
+    /// The offset of the last metadata record that the partitions reflect.
+    pub(crate) applied: Offset,
+    /// Whether no other controller can change the metadata.
+    pub(crate) is_metadata_frozen: bool,
+}
+
+impl LeaseInput {
+    pub(crate) fn new(now: Monotonic, quorum: &QuorumStatus, applied: Offset) -> Self {
+        let is_sole_voter = quorum.is_leader && quorum.voters.len() == 1;
+        Self {
+            now,
+            contacted_at: quorum.contacted_at,
+            log_end: quorum.end.offset,
+            applied,
+            is_metadata_frozen: is_sole_voter || quorum.lacks_majority(),
+        }
+    }
+}
+
+impl LeaderLease {
+    /// Creates the lease of a broker that has not registered yet, and therefore cannot be fenced for a whole term.
+    pub(crate) fn new(now: Monotonic, silence_timeout: Duration, session_timeout: Duration) -> Self {
+        let term = silence_timeout.saturating_sub(SAFETY_MARGIN);
+        Self {
+            term,
+            outage_checks: session_timeout.div_duration_f64(LEASE_CHECK_INTERVAL) as u32,
+            expires_at: now.plus(term),
+            checked_at: now,
+            contacted_at: None,
+            confirmation: None,
+            recovered_at: None,
+            unconfirmed_checks: 0,
+        }
+    }
+
+    /// Returns the time at which the lease expires.
+    pub(crate) fn check(&mut self, input: LeaseInput) -> Monotonic {
+        let was_paused = input.now.since(std::mem::replace(&mut self.checked_at, input.now)) >= self.term;
+        self.unconfirmed_checks = if was_paused {
+            0
+        } else {
+            self.unconfirmed_checks.saturating_add(1)
+        };
+        if input.contacted_at > self.contacted_at {
+            // The request with the newer response was sent after the previous response had arrived.
+            let previous = std::mem::replace(&mut self.contacted_at, input.contacted_at);
+            self.confirmation = self.confirmation.or(previous.map(|at| (at, input.log_end)));
+        }
+        if let Some((confirmed_at, _)) = self.confirmation.take_if(|(_, end)| input.applied + 1 >= *end) {
+            self.renew(confirmed_at, input.now);
+        }
+        // An isolated broker cannot tell its state from an outage of the quorum, during which Kafka keeps serving.
+        if (input.is_metadata_frozen && !was_paused) || self.unconfirmed_checks > self.outage_checks {
+            self.expires_at = input.now.plus(self.term);
+        }
+        self.expires_at
+    }
+
+    fn renew(&mut self, confirmed_at: Monotonic, now: Monotonic) {
+        let expires_at = confirmed_at.plus(self.term);
+        if expires_at <= now {
+            self.recovered_at = None;
+        } else if now < self.expires_at
+            || confirmed_at.since(*self.recovered_at.get_or_insert(confirmed_at)) >= RECOVERY
+        {
+            self.recovered_at = None;
+            self.unconfirmed_checks = 0;
+            self.expires_at = self.expires_at.max(expires_at);
+        }
+    }
+}
+
+/// Covers the difference between the rates of two clocks, and the way from the last check to the response.
+const SAFETY_MARGIN: Duration = Duration::from_millis(250);
+/// The contact that an expired lease needs, because the controller may have decided just before it, and still be writing.
+const RECOVERY: Duration = Duration::from_millis(500);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A broker whose metadata fetches return every 500 ms.
+    struct Broker {
+        lease: LeaderLease,
+        input: LeaseInput,
+    }
+
+    impl Broker {
+        fn running() -> Self {
+            let input = LeaseInput {
+                now: Monotonic(0),
+                contacted_at: None,
+                log_end: Offset(10),
+                applied: Offset(9),
+                is_metadata_frozen: false,
+            };
+            let lease = LeaderLease::new(input.now, Duration::from_millis(2500), Duration::from_secs(9));
+            let mut broker = Self { lease, input };
+            assert_eq!(broker.run(60_000, true), 0);
+            broker
+        }
+
+        fn has_lease(&self) -> bool {
+            self.input.now < self.lease.expires_at
+        }
+
+        fn pause(&mut self, ms: u64) {
+            self.input.now = self.input.now.plus(Duration::from_millis(ms));
+        }
+
+        /// Runs for `ms`, and returns for how many of them the broker had no lease.
+        fn run(&mut self, ms: u64, has_contact: bool) -> u64 {
+            let mut ms_without_lease = 0;
+            for check in 0..ms / 250 {
+                if has_contact && check % 2 == 0 {
+                    self.input.contacted_at = Some(self.input.now);
+                }
+                self.lease.check(self.input);
+                self.pause(250);
+                ms_without_lease += 250 * u64::from(!self.has_lease());
+            }
+            ms_without_lease
+        }
+    }
+
+    #[test]
+    fn a_short_pause_keeps_the_lease_and_a_long_one_ends_it_before_any_check() {
+        for (pause_ms, keeps_lease) in [(700, true), (2250, false), (5000, false), (60_000, false)] {
+            let mut broker = Broker::running();
+            broker.pause(pause_ms);
+            assert_eq!(broker.has_lease(), keeps_lease, "{pause_ms}");
+            assert_eq!(
+                broker.run(10_000, true),
+                if keeps_lease { 0 } else { 1000 },
+                "{pause_ms}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_response_that_waited_in_the_socket_renews_nothing() {
+        let mut broker = Broker::running();
+        broker.pause(5000);
+        assert_eq!(broker.run(250, true) + broker.run(5000, false), 5250);
+    }
+
+    #[test]
+    fn the_lease_returns_only_after_the_fetched_metadata_is_applied() {
+        let mut broker = Broker::running();
+        broker.pause(5000);
+        broker.input.log_end = Offset(20);
+        assert_eq!(broker.run(6000, true), 6000);
+        broker.input.applied = Offset(19);
+        broker.run(2000, true);
+        assert!(broker.has_lease());
+    }
+
+    #[test]
+    fn a_broker_serves_through_an_outage_of_the_quorum_but_not_through_a_pause() {
+        for (is_known, expected_ms) in [(true, 0), (false, 7750)] {
+            let mut broker = Broker::running();
+            broker.input.is_metadata_frozen = is_known;
+            assert_eq!(broker.run(60_000, false), expected_ms);
+            broker.pause(5000);
+            assert_eq!(broker.run(250, false), 250);
+        }
+    }
+}
