@@ -6,17 +6,18 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use klamm_config::keys;
-use klamm_io::{DiskThreads, TaskKind, ThreadHandle, time};
+use klamm_io::{DiskThreads, TaskKind, ThreadHandle, time, watch};
 use klamm_lifecycle::{BrokerSession, DirectoryAssignments};
 use klamm_quorum::MetadataCache;
 use klamm_replica::{DiskFailover, ReplicaManager};
 use klamm_server::SocketServer;
 
 use crate::broker_threads::BrokerThreads;
+use crate::peer_health::PeerHealth;
 use crate::shared_server::SharedServer;
 
 pub(crate) struct BrokerWatchdog {
@@ -27,6 +28,9 @@ pub(crate) struct BrokerWatchdog {
     is_healing_enabled: bool,
     /// Whether a hung disk has leaderships that directory assignments do not move.
     needs_fencing: AtomicBool,
+    peers: watch::Receiver<PeerHealth>,
+    /// The number of partitions that this broker led before the current hang.
+    leaders_count: AtomicUsize,
 }
 
 impl BrokerWatchdog {
@@ -46,6 +50,8 @@ impl BrokerWatchdog {
             disk_threads: shared.io.disk_threads.clone(),
             is_healing_enabled: shared.config.get(keys::KLAMM_SELF_HEALING_ENABLE),
             needs_fencing: AtomicBool::new(false),
+            peers: PeerHealth::watch(shared, replicas, &tasks),
+            leaders_count: AtomicUsize::new(0),
         });
         if watchdog.is_healing_enabled {
             let failover = watchdog
@@ -67,6 +73,7 @@ impl BrokerWatchdog {
         loop {
             time::sleep(CHECK_INTERVAL).await;
             failover.set_timeout(self.disk_timeout());
+            failover.set_healthy_peers(self.peers.borrow().healthy.clone());
             if !failover.check_disks() {
                 continue;
             }
@@ -93,15 +100,12 @@ impl BrokerWatchdog {
     fn check(&self, thread_blocked_for: Duration) {
         let disk_hung_for = self.replicas.longest_disk_hang();
         let longest = disk_hung_for.max(thread_blocked_for);
-        // The pools log a failure to start a thread, and fencing does not depend on the new threads.
-        let _ = self.sockets.replace_blocked_threads(disk_hung_for >= CHECK_INTERVAL);
-        if disk_hung_for >= CHECK_INTERVAL {
-            let _ = self.disk_threads.grow_if_blocked();
-        }
+        self.replace_blocked_threads(disk_hung_for);
         let is_blocked_by_disk = disk_hung_for.min(thread_blocked_for + CHECK_INTERVAL) >= self.disk_timeout();
-        let is_hung = is_blocked_by_disk
-            || thread_blocked_for >= self.session.longest_timeout().max(self.disk_timeout())
-            || self.needs_fencing.load(Ordering::Relaxed);
+        let is_blocked =
+            is_blocked_by_disk || thread_blocked_for >= self.session.longest_timeout().max(self.disk_timeout());
+        let is_outlier = disk_hung_for.is_zero() || self.peers.borrow().is_this_broker_outlier();
+        let is_hung = (is_blocked && is_outlier) || self.needs_fencing.load(Ordering::Relaxed);
         if is_hung && self.is_healing_enabled && !self.session.is_hung() {
             tracing::error!(
                 ?disk_hung_for,
@@ -112,6 +116,21 @@ impl BrokerWatchdog {
         } else if !is_hung && longest.is_zero() && self.session.is_hung() {
             tracing::warn!("the broker no longer hangs and requests to be unfenced");
             self.session.set_hung(false);
+        }
+    }
+
+    /// Clients of a blocked thread are disconnected only after a leader change. Until then, waiting is their best choice.
+    fn replace_blocked_threads(&self, disk_hung_for: Duration) {
+        let is_disk_hung = disk_hung_for >= CHECK_INTERVAL;
+        // The pools log a failure to start a thread, and fencing does not depend on the new threads.
+        let _ = self.sockets.replace_blocked_threads(is_disk_hung);
+        let leaders_count = self.replicas.leaders_count();
+        if !is_disk_hung {
+            return self.leaders_count.store(leaders_count, Ordering::Relaxed);
+        }
+        let _ = self.disk_threads.grow_if_blocked();
+        if leaders_count < self.leaders_count.fetch_max(leaders_count, Ordering::Relaxed) {
+            self.sockets.disconnect_blocked_threads();
         }
     }
 }

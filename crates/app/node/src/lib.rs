@@ -16,6 +16,7 @@ mod http_server;
 mod isolation_monitor;
 mod membership;
 mod node;
+mod peer_health;
 mod properties;
 mod registry_listeners;
 mod remote_storage;

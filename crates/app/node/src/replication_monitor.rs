@@ -15,6 +15,7 @@ use klamm_types::NodeId;
 use parking_lot::Mutex;
 
 use crate::membership;
+use crate::peer_health::active_peers;
 use crate::shared_server::SharedServer;
 
 pub(crate) struct ReplicationMonitor {
@@ -271,12 +272,7 @@ impl ReplicationMonitor {
     }
 
     fn active_peers(&self) -> BTreeSet<NodeId> {
-        let published = self.metadata.load();
-        let cluster = &published.image.cluster;
-        let brokers = cluster.brokers.keys().copied();
-        brokers
-            .filter(|id| *id != self.node_id && cluster.is_active(*id))
-            .collect()
+        active_peers(&self.metadata, self.node_id)
     }
 
     fn is_any_registered(&self, brokers: &BTreeSet<NodeId>) -> bool {

@@ -105,6 +105,22 @@ impl BrokerChannels {
             .collect()
     }
 
+    /// Queries `brokers` concurrently, and returns those that respond within `timeout` and report no problem with themselves or
+    /// a disk. A Kafka broker, which sends no report, is healthy if it responds.
+    pub async fn find_healthy(&self, brokers: &BTreeSet<NodeId>, timeout: Duration) -> BTreeSet<NodeId> {
+        let request = &HealthReport::request();
+        let query = |broker: &NodeId| {
+            let broker = *broker;
+            async move {
+                let response = time::timeout(timeout, self.send(broker, request)).await.ok()?.ok()?;
+                let report = HealthReport::of(&response).unwrap_or_default();
+                (!report.has_blocked_disk && report.impairment.is_none()).then_some(broker)
+            }
+        };
+        let queries: Vec<_> = brokers.iter().map(query).collect();
+        join_all(queries).await.into_iter().flatten().collect()
+    }
+
     /// Returns the partition's leader and topic id from the latest metadata, or `None` if it has no leader.
     fn leader_of(&self, partition: &TopicPartition) -> Option<(NodeId, Uuid)> {
         let published = self.0.metadata.load();

@@ -1,8 +1,12 @@
 //! Takes the replicas of a hung disk out of their ISRs, and returns them when the disk responds.
 //!
 //! The broker assigns the replicas to the log directory's offline alias, and later to the directory again (KIP-858). Each check
-//! derives the assignments from the metadata, so lost requests are repeated. No partition is locked.
+//! derives the assignments from the metadata, so lost requests are repeated.
+//!
+//! A replica leaves only if it is the outlier: at least half of its ISR must be on healthy brokers. Otherwise no other replica
+//! would do better, and the partition waits with its full redundancy (decision 37).
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +30,8 @@ pub struct DiskFailover {
     timeout: Duration,
     /// False if the operator's `replica.lag.time.max.ms` decides when a follower leaves the ISR.
     suspends_followers: bool,
+    /// The other brokers that are known to have responsive disks.
+    healthy_peers: BTreeSet<NodeId>,
 }
 
 #[derive(Debug, Default)]
@@ -116,6 +122,7 @@ impl DiskFailover {
                 .collect(),
             timeout,
             suspends_followers: SelfHealingConfig::new(&context.config()).stall_timeout.is_some(),
+            healthy_peers: BTreeSet::new(),
         }
     }
 
@@ -124,13 +131,22 @@ impl DiskFailover {
         self.timeout = timeout;
     }
 
+    /// Sets the other brokers that may take over. Until it is called, none may.
+    pub fn set_healthy_peers(&mut self, healthy_peers: BTreeSet<NodeId>) {
+        if self.healthy_peers != healthy_peers {
+            self.healthy_peers = healthy_peers;
+            self.disks.iter_mut().for_each(|(_, suspension)| suspension.scan = None);
+        }
+    }
+
     /// Suspends and resumes disks. Call it once a second. If it returns `true`, load the metadata and call [`Self::plan`].
     pub fn check_disks(&mut self) -> bool {
         for (directory, suspension) in &mut self.disks {
             let disk = directory.disk_guard();
             let path = directory.log_dir().path().display();
             let hung_for = disk.health().hung_for();
-            let is_suspended = suspension.update(hung_for >= self.timeout, directory.is_stalled());
+            let has_timed_out = hung_for >= self.timeout && !self.healthy_peers.is_empty();
+            let is_suspended = suspension.update(has_timed_out, directory.is_stalled());
             if is_suspended && !disk.is_suspended() {
                 tracing::error!(
                     ?hung_for,
@@ -192,10 +208,18 @@ impl DiskFailover {
         image.topics.iter().any(|topic| {
             topic.partitions.iter().any(|(id, registration)| {
                 registration.leader == self.context.node_id
-                    && registration.isr.len() > 1
+                    && self.is_outlier(registration)
                     && self.table.identified(topic.id, *id).is_none()
             })
         })
+    }
+
+    fn is_outlier(&self, registration: &PartitionRegistration) -> bool {
+        let healthy = registration
+            .isr
+            .iter()
+            .filter(|replica| self.healthy_peers.contains(replica));
+        2 * healthy.count() >= registration.isr.len()
     }
 
     /// Adds a replica's actions. Returns `false` if it needs none until the metadata or the state of its disk changes.
@@ -245,8 +269,8 @@ impl DiskFailover {
         let has_successor = registration
             .isr
             .iter()
-            .any(|replica| *replica != node && can_lead(*replica));
-        if !has_successor || !registration.isr.contains(&node) {
+            .any(|replica| self.healthy_peers.contains(replica) && can_lead(*replica));
+        if !has_successor || !self.is_outlier(registration) || !registration.isr.contains(&node) {
             return false;
         }
         let is_leader = registration.leader == node;

@@ -1,5 +1,8 @@
 //! Tests which replicas of a hung disk are reported to the controller.
 
+use klamm_replica::DiskFailover;
+use klamm_types::NodeId;
+
 use super::*;
 
 #[test]
@@ -17,7 +20,7 @@ fn only_the_replicated_partitions_of_a_hung_disk_are_suspended_until_it_returns(
         let alias = directory_id(1).offline_alias();
         let before = broker.change(&replicated, &assigned_to(real)).into_image();
         let after = broker.change(&replicated[..1], &assigned_to(alias)).into_image();
-        let failover = Mutex::new(broker.manager.disk_failover(Duration::from_millis(100)));
+        let failover = failover(&broker, &[98, 99]);
         let reports = |image: &MetadataImage, directory| {
             let mut failover = failover.lock();
             failover.check_disks();
@@ -62,7 +65,7 @@ fn a_replica_is_not_suspended_if_an_unclean_election_could_follow() {
     let test = async {
         let broker = ThreadedBroker::start().await;
         let hung = broker.partitions_in(1);
-        let failover = Mutex::new(broker.manager.disk_failover(Duration::from_millis(100)));
+        let failover = failover(&broker, &[98, 99]);
         let appending = broker.start_hung_append().await;
         wait_until(|| failover.lock().check_disks()).await;
         let online = directory_id(7);
@@ -102,11 +105,45 @@ fn a_replica_is_not_suspended_if_an_unclean_election_could_follow() {
 }
 
 #[test]
+fn a_replica_is_suspended_only_if_half_of_its_isr_is_on_healthy_brokers() {
+    let test = async {
+        let broker = ThreadedBroker::start().await;
+        let hung = broker.partitions_in(1);
+        let appending = broker.start_hung_append().await;
+        wait_until(|| broker.manager.longest_disk_hang() > Duration::from_millis(100)).await;
+        let cases: [(&[i32], usize, usize); 5] = [
+            (&[], 2, 0),
+            (&[], 3, 0),
+            (&[98], 2, 1),
+            (&[98], 3, 0),
+            (&[98, 99], 3, 1),
+        ];
+        for (healthy_peers, in_sync, expected) in cases {
+            let replicas = [NODE.0, 98, 99];
+            let change = PartitionChangeRecord {
+                replicas: Some(replicas.to_vec()),
+                isr: Some(replicas.into_iter().take(in_sync).collect()),
+                directories: Some(vec![directory_id(1), directory_id(7), directory_id(8)]),
+                ..Default::default()
+            };
+            let mut failover = failover(&broker, healthy_peers).into_inner();
+            assert_eq!(failover.check_disks(), !healthy_peers.is_empty());
+            let actions = failover.plan(broker.change(&hung[..1], &change).image());
+            assert_eq!(actions.suspensions.len(), expected, "{healthy_peers:?} {in_sync}");
+            assert!(!actions.needs_fencing);
+        }
+        broker.disk.release();
+        appending.join().unwrap();
+    };
+    klamm_io::block_on(test).unwrap();
+}
+
+#[test]
 fn a_follower_keeps_a_configured_lag_time_and_returns_early_only_to_a_small_isr() {
     let test = async {
         let broker = ThreadedBroker::start_with("replica.lag.time.max.ms=120000\n").await;
         let hung = broker.partitions_in(1);
-        let failover = Mutex::new(broker.manager.disk_failover(Duration::from_millis(100)));
+        let failover = failover(&broker, &[98, 99]);
         let plan = |isr: &[i32], directory: Uuid| {
             let change = PartitionChangeRecord {
                 leader: 98,
@@ -139,7 +176,7 @@ fn a_follower_keeps_a_configured_lag_time_and_returns_early_only_to_a_small_isr(
 fn a_broker_that_cannot_open_a_new_partition_during_a_hang_hands_over() {
     let test = async {
         let broker = ThreadedBroker::start().await;
-        let failover = Mutex::new(broker.manager.disk_failover(Duration::from_millis(100)));
+        let failover = failover(&broker, &[98, 99]);
         let appending = broker.start_hung_append().await;
         wait_until(|| failover.lock().check_disks()).await;
         let mut records = fixture::topic_records("new", topic_id(2), 1);
@@ -160,4 +197,10 @@ fn a_broker_that_cannot_open_a_new_partition_during_a_hang_hands_over() {
         appending.join().unwrap();
     };
     klamm_io::block_on(test).unwrap();
+}
+
+fn failover(broker: &ThreadedBroker, healthy_peers: &[i32]) -> Mutex<DiskFailover> {
+    let mut failover = broker.manager.disk_failover(Duration::from_millis(100));
+    failover.set_healthy_peers(healthy_peers.iter().copied().map(NodeId).collect());
+    Mutex::new(failover)
 }
