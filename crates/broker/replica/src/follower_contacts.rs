@@ -31,6 +31,16 @@ struct Contact {
     due_at: AtomicU64,
     /// The time until which the last late fetch counts as recent.
     late_until: AtomicU64,
+    round_trip_ns: AtomicU64,
+}
+
+/// What the arrival times of a follower's fetches show.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct FetchTiming {
+    pub(crate) epoch: BrokerEpoch,
+    /// The time by which the next fetch is overdue.
+    pub(crate) overdue: Duration,
+    pub(crate) round_trip: Duration,
 }
 
 #[derive(Debug, Default)]
@@ -62,12 +72,22 @@ impl FollowerContacts {
         }
     }
 
+    pub(crate) fn set_round_trip(&self, replica: NodeId, round_trip: Duration) {
+        let round_trip_ns = round_trip.as_nanos() as u64 / RESOLUTION_NS * RESOLUTION_NS;
+        if let Some(contact) = self.followers.load().get(&replica)
+            && contact.round_trip_ns.load(Ordering::Relaxed) != round_trip_ns
+        {
+            contact.round_trip_ns.store(round_trip_ns, Ordering::Relaxed);
+        }
+    }
+
     /// Adds an incarnation. If two first fetches race, the due time of either one applies until the next fetch.
     fn insert(&self, replica: NodeId, epoch: BrokerEpoch, due_at: Monotonic) {
         let contact = Arc::new(Contact {
             epoch,
             due_at: AtomicU64::new(due_at.0),
             late_until: AtomicU64::new(0),
+            round_trip_ns: AtomicU64::new(0),
         });
         self.followers.rcu(|current| {
             let mut followers = BTreeMap::clone(current);
@@ -85,12 +105,11 @@ impl FollowerContacts {
         current.map(|(id, _)| *id).collect()
     }
 
-    /// Returns each follower's broker epoch, and the time by which its next fetch is overdue.
-    pub(crate) fn overdue(&self, now: Monotonic) -> BTreeMap<NodeId, (BrokerEpoch, Duration)> {
+    pub(crate) fn timings(&self, now: Monotonic) -> BTreeMap<NodeId, FetchTiming> {
         let followers = self.followers.load();
         followers
             .iter()
-            .map(|(id, contact)| (*id, (contact.epoch, now.since(contact.due_at()))))
+            .map(|(id, contact)| (*id, contact.timing(now)))
             .collect()
     }
 
@@ -140,9 +159,18 @@ impl Contact {
         Monotonic(self.due_at.load(Ordering::Relaxed))
     }
 
+    fn timing(&self, now: Monotonic) -> FetchTiming {
+        let round_trip = Duration::from_nanos(self.round_trip_ns.load(Ordering::Relaxed));
+        FetchTiming {
+            epoch: self.epoch,
+            overdue: now.since(self.due_at().plus(round_trip)),
+            round_trip,
+        }
+    }
+
     /// Returns whether the next fetch is late. After a long gap, the broker has probably stopped following this one.
     fn is_late(&self, now: Monotonic) -> bool {
-        (LATENESS_MIN..LATENESS_MEMORY).contains(&now.since(self.due_at()))
+        (LATENESS_MIN..LATENESS_MEMORY).contains(&self.timing(now).overdue)
     }
 
     fn was_recently_late(&self, now: Monotonic) -> bool {
@@ -209,6 +237,10 @@ mod tests {
         let expected: BTreeMap<_, _> = (0..=200)
             .map(|id| (NodeId(id), (BrokerEpoch(1), Duration::from_secs(1))))
             .collect();
-        assert_eq!(contacts.overdue(at(203)), expected);
+        let timings = contacts.timings(at(203)).into_iter();
+        let overdue: BTreeMap<_, _> = timings
+            .map(|(id, timing)| (id, (timing.epoch, timing.overdue)))
+            .collect();
+        assert_eq!(overdue, expected);
     }
 }

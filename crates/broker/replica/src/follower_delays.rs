@@ -1,11 +1,14 @@
 //! Decides which followers are excluded from the ISRs because they delay commits repeatedly, as on a lossy link.
 //!
-//! All durations are counted in checks, so a pause of this process is no evidence. See docs/decisions/0031-self-healing.md.
+//! All durations are counted in checks, so a pause of this process is no evidence. A delay counts only beyond what
+//! the follower's round-trip time explains. See docs/decisions/0031-self-healing.md.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use klamm_types::{BrokerEpoch, NodeId, Offset, PartitionId, Uuid};
+
+use crate::follower_contacts::FetchTiming;
 
 /// The number of calls of [`crate::IsrTracker::check_delays`] per second.
 pub const DELAY_CHECKS_PER_SECOND: u32 = 4;
@@ -48,9 +51,7 @@ struct DelayHistory {
     /// The number of prompt checks until the exclusion ends; zero if the follower is not excluded.
     remaining_checks: u64,
     checks_since_exclusion: u64,
-    /// The number of consecutive checks of the current exclusion without a delay above [`STEADY_DELAY_CHECKS_MAX`].
-    steady_checks: u64,
-    /// The delay that has proven to be this follower's normal latency. It applies until the next exclusion.
+    /// The number of unchanged checks that the distance to the follower explains.
     latency_checks: u64,
 }
 
@@ -63,18 +64,26 @@ impl DelayDetector {
         is_due
     }
 
-    /// Evaluates one round of samples and returns the excluded followers. `overdue` lists the Klamm followers. One is
+    /// Evaluates one round of samples and returns the excluded followers. `timings` lists the Klamm followers. One is
     /// excluded after it has delayed commits for about `checks_max` checks in total.
     pub(crate) fn check(
         &mut self,
         samples: &[LagSample],
-        overdue: &BTreeMap<NodeId, (BrokerEpoch, Duration)>,
+        timings: &BTreeMap<NodeId, FetchTiming>,
         checks_max: u64,
     ) -> BTreeMap<NodeId, BrokerEpoch> {
         let mut excluded = BTreeMap::new();
         let mut is_another_stalled = false;
         let checks = std::mem::take(&mut self.skipped_checks) + 1;
-        for (&replica, &(epoch, overdue)) in overdue {
+        for (
+            &replica,
+            &FetchTiming {
+                epoch,
+                overdue,
+                round_trip,
+            },
+        ) in timings
+        {
             let (known_epoch, history) = self
                 .followers
                 .entry(replica)
@@ -87,6 +96,7 @@ impl DelayDetector {
                 .filter(|sample| sample.replica == replica)
                 .copied()
                 .collect();
+            history.latency_checks = to_checks(ROUND_TRIPS_PER_COMMIT_MAX * round_trip);
             history.record_positions(&own, checks);
             if history.remaining_checks > 0 {
                 history.update_backoff(overdue, checks);
@@ -155,35 +165,30 @@ impl DelayHistory {
             self.backoff_checks = (2 * self.backoff_checks).clamp(BACKOFF_CHECKS_MIN, BACKOFF_CHECKS_MAX);
             self.remaining_checks = self.backoff_checks;
             self.score = 0;
-            self.steady_checks = 0;
-            self.latency_checks = 0;
         }
     }
 
     fn update_backoff(&mut self, overdue: Duration, checks: u64) {
         // An overdue fetch reveals the fault while no records are written.
         let delay = if self.positions.is_empty() {
-            overdue.as_millis() as u64 * u64::from(DELAY_CHECKS_PER_SECOND) / 1000
+            to_checks(overdue)
         } else {
-            self.unchanged_checks.saturating_sub(self.transfer_checks)
+            self.delayed_checks()
         };
-        self.steady_checks = if delay > STEADY_DELAY_CHECKS_MAX {
-            0
-        } else {
-            self.steady_checks + checks
-        };
-        if delay > 0 && self.steady_checks > BACKOFF_CHECKS_MAX {
-            // Heavy packet loss also causes long delays, so this follower is only distant.
-            self.latency_checks = STEADY_DELAY_CHECKS_MAX;
-        }
-        if delay > self.latency_checks {
+        if delay > 0 {
             self.remaining_checks = (self.remaining_checks + DELAY_WEIGHT * checks).min(self.backoff_checks);
-        } else if self.unchanged_checks == 0 {
+        } else if self.unchanged_checks <= self.latency_checks {
             self.remaining_checks = self.remaining_checks.saturating_sub(checks);
         }
     }
 }
 
+fn to_checks(duration: Duration) -> u64 {
+    duration.as_millis() as u64 * u64::from(DELAY_CHECKS_PER_SECOND) / 1000
+}
+
+/// A record can wait for the previous response's round trip, needs its own, and one more if TCP's window is still small.
+const ROUND_TRIPS_PER_COMMIT_MAX: u32 = 3;
 /// The limit on the average number of partitions that a check samples, each under its lock.
 const PARTITIONS_PER_CHECK_MAX: u64 = 500;
 /// One delayed check outweighs this many prompt ones.
@@ -195,8 +200,6 @@ const PARTITION_COST_BYTES: u64 = 4096;
 const BACKOFF_CHECKS_MIN: u64 = 10 * DELAY_CHECKS_PER_SECOND as u64;
 const BACKOFF_CHECKS_MAX: u64 = 8 * BACKOFF_CHECKS_MIN;
 const BACKOFF_MEMORY_CHECKS: u64 = 600 * DELAY_CHECKS_PER_SECOND as u64;
-/// The longest delay that can be a follower's normal latency.
-const STEADY_DELAY_CHECKS_MAX: u64 = DELAY_CHECKS_PER_SECOND as u64;
 /// After this time without a fetch, a broker no longer counts as a follower.
 const ABSENCE_MAX: Duration = Duration::from_secs(600);
 
@@ -213,12 +216,20 @@ mod tests {
         is_outlier: true,
     };
 
+    fn timing(epoch: i64, round_trip_ms: u64) -> FetchTiming {
+        FetchTiming {
+            epoch: BrokerEpoch(epoch),
+            overdue: Duration::ZERO,
+            round_trip: Duration::from_millis(round_trip_ms),
+        }
+    }
+
     /// Runs `count` checks of followers 2 and 3, and returns whether follower 2 is excluded afterwards.
     fn check(detector: &mut DelayDetector, samples: &[LagSample], count: u64) -> bool {
-        let overdue = BTreeMap::from([2, 3].map(|id| (NodeId(id), (BrokerEpoch(1), Duration::ZERO))));
+        let timings = BTreeMap::from([2, 3].map(|id| (NodeId(id), timing(1, 0))));
         let mut excluded = BTreeMap::new();
         for _ in 0..count {
-            excluded = detector.check(samples, &overdue, 10);
+            excluded = detector.check(samples, &timings, 10);
         }
         excluded.contains_key(&NodeId(2))
     }
@@ -275,7 +286,7 @@ mod tests {
         };
         assert!(!check(&mut detector, &[other], 11));
         assert!(check(&mut detector, &[], 1));
-        let restarted = BTreeMap::from([(NodeId(2), (BrokerEpoch(2), Duration::ZERO))]);
+        let restarted = BTreeMap::from([(NodeId(2), timing(2, 0))]);
         assert!(detector.check(&[], &restarted, 10).is_empty());
     }
 
@@ -296,20 +307,24 @@ mod tests {
     }
 
     #[test]
-    fn a_distant_follower_rejoins_and_stays_unless_it_also_has_long_delays() {
-        for has_long_delays in [false, true] {
+    fn a_delay_counts_only_beyond_what_the_round_trip_time_explains() {
+        for (round_trip_ms, checks_per_commit, is_excluded) in
+            [(150, 2, false), (300, 3, false), (1, 3, true), (300, 8, true)]
+        {
             let mut detector = DelayDetector::default();
-            let mut exclusions = Vec::new();
-            for round_trip in 1..=400_i64 {
+            let timings = BTreeMap::from([(NodeId(2), timing(1, round_trip_ms))]);
+            let mut exclusions = (0..1000).map(|check| {
                 let sample = LagSample {
-                    position: (Uuid::ZERO, PartitionId(0), Offset(round_trip)),
+                    position: (Uuid::ZERO, PartitionId(0), Offset(check / checks_per_commit)),
                     ..LAG
                 };
-                let is_long = has_long_delays && round_trip % 50 == 0;
-                exclusions.push(check(&mut detector, &[sample], if is_long { 8 } else { 2 }));
-            }
-            assert!(exclusions[20]);
-            assert_eq!(exclusions[250..], [has_long_delays; 150]);
+                detector.check(&[sample], &timings, 10)
+            });
+            assert_eq!(
+                exclusions.any(|excluded| !excluded.is_empty()),
+                is_excluded,
+                "{round_trip_ms} ms"
+            );
         }
     }
 }

@@ -137,9 +137,18 @@ impl IsrTracker {
     }
 
     /// Records a fetch request of a follower that runs Klamm, even if all its partitions are idle.
-    pub fn record_klamm_follower(&self, replica: NodeId, epoch: BrokerEpoch, max_wait: Duration) {
+    pub fn record_klamm_follower(
+        &self,
+        replica: NodeId,
+        epoch: BrokerEpoch,
+        max_wait: Duration,
+        clock: Option<&FetchClock>,
+    ) {
         if self.cluster.active_brokers().get(&replica) == Some(&epoch) {
             let now = self.context.io.clock.monotonic();
+            if let Some(round_trip) = clock.and_then(|clock| clock.measure_round_trip(now)) {
+                self.contacts.set_round_trip(replica, round_trip);
+            }
             self.contacts.record_fetch(replica, epoch, max_wait, now);
         }
     }
@@ -174,10 +183,10 @@ impl IsrTracker {
                 }
             }
         }
-        let overdue = self.contacts.overdue(now);
+        let timings = self.contacts.timings(now);
         let checks_max = stall_timeout.as_secs() * u64::from(DELAY_CHECKS_PER_SECOND) / 2;
         let mut delays = self.delays.lock();
-        let excluded = delays.check(&samples, &overdue, checks_max);
+        let excluded = delays.check(&samples, &timings, checks_max);
         blocked.retain(|(_, replica)| excluded.contains_key(replica) && delays.is_delayed(*replica));
         drop(delays);
         self.publish_exclusions(&excluded);

@@ -10,13 +10,22 @@
 //! the follower changed or removed.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use klamm_io::Monotonic;
 use parking_lot::Mutex;
 
+use super::round_trips::RoundTrips;
+
 /// The arrival times of one fetch session's requests. All clones of a clock share the same times.
 #[derive(Clone, Debug, Default)]
-pub struct FetchClock(Arc<Mutex<Requests>>);
+pub struct FetchClock(Arc<SessionTimes>);
+
+#[derive(Debug, Default)]
+struct SessionTimes {
+    requests: Mutex<Requests>,
+    round_trips: Mutex<RoundTrips>,
+}
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Requests {
@@ -56,7 +65,7 @@ enum Source {
 impl FetchClock {
     /// Records a request of the session.
     pub fn advance(&self, now: Monotonic) {
-        let mut requests = self.0.lock();
+        let mut requests = self.0.requests.lock();
         requests.count += 1;
         requests.times = FetchTimes {
             last: now,
@@ -64,10 +73,20 @@ impl FetchClock {
         };
     }
 
+    /// Records that the response to a follower's request is ready.
+    pub fn record_response(&self, now: Monotonic) {
+        self.0.round_trips.lock().record_response(now);
+    }
+
+    /// Records the arrival of a follower's request, and returns the round-trip time to that follower if it is known.
+    pub(crate) fn measure_round_trip(&self, now: Monotonic) -> Option<Duration> {
+        self.0.round_trips.lock().record_request(now)
+    }
+
     /// Starts counting the session's subsequent requests as fetches of an idle partition.
     pub(super) fn start_credit(&self) -> (IdleFetch, FetchCredit) {
         let credit = FetchCredit(Arc::new(Credit {
-            first_request: self.0.lock().count,
+            first_request: self.0.requests.lock().count,
             source: Mutex::new(Source::Running(self.clone())),
         }));
         (IdleFetch(credit.clone()), credit)
@@ -90,7 +109,7 @@ impl FetchCredit {
 impl Source {
     fn requests(&self) -> Requests {
         match self {
-            Self::Running(clock) => *clock.0.lock(),
+            Self::Running(clock) => *clock.0.requests.lock(),
             Self::Stopped(requests) => *requests,
         }
     }

@@ -22,6 +22,7 @@ mod progress;
 mod read;
 mod relocation;
 mod role;
+mod round_trips;
 mod state;
 mod stats;
 mod tiered;

@@ -92,12 +92,18 @@ impl<'a> Session<'a> {
     }
 
     /// Reports the arrival of a follower's fetch request, which may wait for up to `max_wait`.
-    pub(crate) fn record_follower_request(&self, replica: NodeId, epoch: BrokerEpoch, max_wait: Duration) {
+    pub(crate) fn record_follower_request(
+        &self,
+        replica: NodeId,
+        epoch: BrokerEpoch,
+        max_wait: Duration,
+        clock: Option<&FetchClock>,
+    ) {
         if self.call.client.runs_klamm() && self.allows(Operation::ClusterAction, Resource::Cluster) {
             self.resources()
                 .replicas
                 .isr()
-                .record_klamm_follower(replica, epoch, max_wait);
+                .record_klamm_follower(replica, epoch, max_wait, clock);
         }
     }
 

@@ -159,7 +159,8 @@ impl Fetch<Unstarted> {
     /// Reports the follower's fetch positions to the partition leaders. Partitions that the follower may not read get their
     /// final result here and are not read.
     fn record_positions(&mut self, session: &Session<'_>, (replica, broker_epoch): Follower) {
-        session.record_follower_request(replica, broker_epoch, self.max_wait);
+        let clock = self.subscriber.as_ref().map(Subscriber::clock);
+        session.record_follower_request(replica, broker_epoch, self.max_wait, clock);
         let reads = std::mem::take(&mut self.reading.1);
         let visits = std::mem::take(&mut self.visits);
         self.reading.1.reserve(reads.len());
@@ -317,6 +318,9 @@ impl Fetch {
 
     pub(super) fn finish(self, session: &Session<'_>) -> FetchResults {
         let is_follower = self.options.is_follower();
+        if let Some(subscriber) = self.subscriber.as_ref().filter(|_| is_follower) {
+            subscriber.clock().record_response(session.broker.io.clock.monotonic());
+        }
         let isolation = self.options.isolation;
         let reads = self.reading.finish().zip(self.visits);
         let mut fetched: Vec<PartitionResult> = reads
