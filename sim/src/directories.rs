@@ -66,15 +66,26 @@ impl Scenario {
         self.restart(node, stop_kind, Duration::ZERO).await;
     }
 
-    /// Lets one log directory hang. In a third of the cases, the node is killed before the disk returns.
-    pub(crate) async fn hang_disk(&mut self, node: usize, duration: Duration) {
+    /// Lets one log directory of `node` hang, or all directories of all nodes. In a third of the cases, `node` is killed just as
+    /// its disk returns.
+    pub(crate) async fn hang_disks(&mut self, node: usize, is_all: bool, duration: Duration) {
         let dirs = &self.world.swarm.log_dirs;
-        self.cluster.nodes[node].disk().inject(
-            Fault::once(DiskOp::Write, FaultKind::Hang)
-                .on_path(dirs[self.random.below(dirs.len() as u64) as usize].clone()),
-        );
+        let dir = dirs[self.random.below(dirs.len() as u64) as usize].clone();
+        let hang = Fault::once(DiskOp::Write, FaultKind::Hang);
+        let (nodes, hang) = if is_all {
+            (0..self.cluster.nodes.len(), hang)
+        } else {
+            (node..node + 1, hang.on_path(dir))
+        };
+        for server in &self.cluster.nodes[nodes.clone()] {
+            server.disk().inject(hang.clone());
+        }
+        self.world.phase.set_disk_hanging(true);
         self.run_for(duration).await;
-        self.cluster.nodes[node].disk().clear_faults();
+        self.world.phase.set_disk_hanging(false);
+        for server in &self.cluster.nodes[nodes] {
+            server.disk().clear_faults();
+        }
         self.world.counters.hit(Coverage::DiskHung);
         if self.random.one_in(3) {
             self.restart(node, StopKind::Kill, Duration::ZERO).await;

@@ -53,6 +53,8 @@ pub struct State {
     pub stops: Vec<NodeStop>,
     /// The process pauses of each node, in milliseconds.
     pauses: Vec<(NodeId, RangeInclusive<u64>)>,
+    /// The pauses that outlasted a leader's lease.
+    pub long_pauses: Vec<(NodeId, Range<Tick>)>,
     pub partitions: BTreeMap<PartitionKey, Partition>,
     /// The published registrations of each partition, including internal topics.
     pub registered: BTreeMap<PartitionKey, Vec<Registration>>,
@@ -265,6 +267,13 @@ impl History {
     /// Records a process pause, in milliseconds.
     pub fn record_pause(&self, node: NodeId, during: RangeInclusive<u64>) {
         self.lock().pauses.push((node, during));
+    }
+
+    /// Records that `node` resumes now from a pause that began at `since` and outlasted its lease.
+    pub fn record_long_pause(&self, node: NodeId, since: Tick) {
+        let mut state = self.lock();
+        let now = state.tick();
+        state.long_pauses.push((node, since..now));
     }
 
     /// Returns whether `node` was paused for the whole interval, so that none of its timers fired.

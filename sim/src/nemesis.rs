@@ -36,7 +36,7 @@ pub enum FaultEvent {
     /// The disk has only `bytes_left` bytes of free space.
     DiskFull { bytes_left: u64 },
     /// A write to one log directory does not return for a while.
-    HungDisk { duration: Duration },
+    HungDisk { is_all: bool, duration: Duration },
     /// The connections of the client with this index are reset.
     Reset { client: u64 },
     /// The network between the node and one client is partitioned.
@@ -87,7 +87,7 @@ pub fn draw(random: &SimRandom, faults: &Faults) -> FaultEvent {
         (faults.directory_away, directory_away),
         (faults.old_copy, old_copy),
         (faults.disk_full, disk_full),
-        (faults.directory_failure, hung_disk),
+        (faults.hang, hung_disk),
         (faults.write_error, write_error),
         (faults.sync_error, sync_error),
         (faults.reset, reset),
@@ -200,6 +200,7 @@ fn disk_full(random: &SimRandom, _: &Faults) -> FaultEvent {
 
 fn hung_disk(random: &SimRandom, _: &Faults) -> FaultEvent {
     FaultEvent::HungDisk {
+        is_all: random.one_in(4),
         duration: Duration::from_millis(random.between(1000, 12_000)),
     }
 }

@@ -10,6 +10,7 @@ use crate::coverage::Coverage;
 use crate::durability::StopKind;
 use crate::nemesis::PartitionShape;
 use crate::scenario::Scenario;
+use crate::swarm::SILENCE_TIMEOUT;
 
 impl Scenario {
     /// Crashes some or all nodes at the same time, and restarts them together.
@@ -43,7 +44,11 @@ impl Scenario {
         // Timers have millisecond resolution, so the pause may last one millisecond longer.
         let to_ms = from_ms + duration.as_millis() as u64 + 1;
         self.world.history.record_pause(id, from_ms..=to_ms);
+        let since = self.world.history.call();
         self.run_for(duration).await;
+        if duration >= SILENCE_TIMEOUT {
+            self.world.history.record_long_pause(id, since);
+        }
         self.cluster.nodes[node].host.resume();
     }
 

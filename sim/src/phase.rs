@@ -12,6 +12,7 @@ pub struct Phase {
     is_liveness: Arc<AtomicBool>,
     are_topics_frozen: Arc<AtomicBool>,
     is_load_reduced: Arc<AtomicBool>,
+    is_disk_hanging: Arc<AtomicBool>,
 }
 
 impl Phase {
@@ -21,6 +22,14 @@ impl Phase {
 
     pub fn is_liveness(&self) -> bool {
         self.is_liveness.load(Ordering::Relaxed)
+    }
+
+    pub fn set_disk_hanging(&self, is_hanging: bool) {
+        self.is_disk_hanging.store(is_hanging, Ordering::Relaxed);
+    }
+
+    pub fn is_disk_hanging(&self) -> bool {
+        self.is_disk_hanging.load(Ordering::Relaxed)
     }
 
     /// Stops or resumes the admin client's changes. The balancer cannot converge while topics keep changing.

@@ -231,7 +231,7 @@ impl Scenario {
             }
             FaultEvent::StaleCopy => self.leave_stale_copy(node).await,
             FaultEvent::Disk(fault) => self.fail_disk(node, fault).await,
-            FaultEvent::HungDisk { duration } => self.hang_disk(node, duration).await,
+            FaultEvent::HungDisk { is_all, duration } => self.hang_disks(node, is_all, duration).await,
             FaultEvent::DiskFull { bytes_left } => {
                 let disk = self.disk(node);
                 let used = disk.space("/".as_ref()).map_or(0, |space| space.total - space.usable);

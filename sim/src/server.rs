@@ -416,6 +416,14 @@ impl Server {
         }
     }
 
+    /// Returns whether a counter or a gauge is above zero for any of its labels.
+    pub fn has_positive_metric(&self, name: &str) -> bool {
+        let mut samples = self.host.io().metrics.list().into_iter();
+        samples.any(|sample| {
+            sample.metric.name == name && matches!(sample.reading, Reading::Counter(1..) | Reading::Gauge(1..))
+        })
+    }
+
     fn check_panics(&self) {
         let panics = self.host.io().tasks.panics();
         if panics > 0 {

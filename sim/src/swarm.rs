@@ -84,6 +84,9 @@ pub struct Member {
     pub roles: Roles,
 }
 
+/// `klamm.self.healing.silence.ms`
+pub const SILENCE_TIMEOUT: Duration = Duration::from_millis(2500);
+
 /// `process.roles`
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Roles {
@@ -125,6 +128,8 @@ pub struct Faults {
     /// One of several log directories fails while its broker keeps running.
     pub directory_failure: bool,
     pub packet_loss: bool,
+    /// One disk or all disks stop for a while.
+    pub hang: bool,
 }
 
 /// The parameters from which a [`NetBehaviour`] is built.
@@ -248,6 +253,12 @@ impl Faults {
         !(self.power_loss || self.sync_error || self.directory_away || self.old_copy || self.gaps)
     }
 
+    /// Returns whether an enabled fault can make a disk reject a write or take a log offline.
+    pub fn can_fail_writes(&self) -> bool {
+        let affects_directories = self.directory_failure || self.directory_away || self.old_copy || self.damage;
+        self.disk_full || self.write_error || self.sync_error || affects_directories
+    }
+
     fn draw(random: &SimRandom, log_dirs: usize, nodes: usize) -> Self {
         let has_directory_faults = nodes == 1 && log_dirs > 1;
         let faults = Self {
@@ -273,6 +284,7 @@ impl Faults {
             damage: false,
             directory_failure: nodes > 1 && log_dirs > 1 && random.one_in(2),
             packet_loss: random.one_in(6),
+            hang: random.fork("hang").one_in(3),
         };
         Self {
             // Always enable some kind of crash, because most checks run after a restart.
@@ -440,7 +452,7 @@ fn replication_properties(random: &SimRandom, brokers: usize) -> Vec<(&'static s
         ("klamm.lazy.partition.threshold", (session_ms % 2 * 10_000).to_string()),
         ("broker.session.timeout.ms", session_ms.to_string()),
         ("broker.heartbeat.interval.ms", (session_ms / 4).to_string()),
-        ("klamm.self.healing.silence.ms", "2500".to_owned()),
+        ("klamm.self.healing.silence.ms", SILENCE_TIMEOUT.as_millis().to_string()),
         ("klamm.self.healing.stall.ms", "3000".to_owned()),
         draw_property(random, "leader.imbalance.check.interval.seconds", 1, 10),
     ]

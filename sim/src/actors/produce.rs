@@ -123,6 +123,7 @@ pub async fn call(
         return ProduceOutcome::Unknown(None);
     }
     let version = if by_name { FIRST_VERSION_WITH_IDS - 1 } else { NEWEST };
+    let was_disk_hanging = world.phase.is_disk_hanging();
     let outcome = match link.call(to, &request, version).await {
         Ok(response) => {
             let topic_response = response.responses.first();
@@ -141,7 +142,22 @@ pub async fn call(
     world
         .verdict
         .trace(|| format!("produce {}-{partition} acks={acks}: {outcome:?}", topic.name));
+    if was_disk_hanging && world.phase.is_disk_hanging() {
+        check_waiting(world, topic, partition, outcome);
+    }
     outcome
+}
+
+/// Checks that a write waits for a hung disk instead of failing with a storage error.
+fn check_waiting(world: &World, topic: &LiveTopic, partition: i32, outcome: ProduceOutcome) {
+    let is_storage_error = outcome == ProduceOutcome::Unknown(Some(ErrorCode::KAFKA_STORAGE_ERROR));
+    if is_storage_error && topic.is_stable && !world.swarm.faults.can_fail_writes() {
+        let message = format!(
+            "{}-{partition}: a storage error, although the disk only hangs",
+            topic.name
+        );
+        world.verdict.report("slow disk", message);
+    }
 }
 
 /// Checks that a topic never requires more in-sync replicas than it has replicas.

@@ -11,6 +11,7 @@ use klamm_quorum::PublishedImage;
 use crate::actors::balancer::Operator;
 use crate::cluster::Cluster;
 use crate::coverage::Coverage;
+use crate::server::Server;
 use crate::world::World;
 
 /// Checks the changes between two images that a node has published one after the other.
@@ -76,7 +77,7 @@ pub async fn check_convergence(world: &World, cluster: &Cluster, io: Io) {
                     elapsed(),
                     report.moves.iter().map(|ongoing| ongoing.remaining_bytes).sum(),
                 );
-                if lacks_only_elections(&report) {
+                if lacks_only_elections(&report) && has_incident(world, cluster) {
                     deadline.wait_for_elections(elapsed().saturating_sub(polled_at));
                 }
                 reason = format!("{report:?}");
@@ -99,6 +100,12 @@ pub async fn check_convergence(world: &World, cluster: &Cluster, io: Io) {
         );
     }
     world.phase.freeze_topics(false);
+}
+
+/// Returns whether a controller may have a broker on probation, because it has healed a fault or a disk has hung.
+fn has_incident(world: &World, cluster: &Cluster) -> bool {
+    let has_healed = |node: &Server| node.has_positive_metric("klamm_controller_self_healing_actions_total");
+    cluster.nodes.iter().any(has_healed) || world.counters.get(Coverage::DiskHung) > 0
 }
 
 /// The time within which the balancer must converge. Progress extends it, because at the lowest adaptive rate a copy gains

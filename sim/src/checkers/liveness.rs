@@ -65,24 +65,37 @@ pub async fn check(world: &World, cluster: &Cluster, link: &mut Link, random: &S
     share_reset::check(world, link, random).await;
 }
 
-/// Waits until every partition has a leader and a full ISR. A partition with very many segments gets a second chance with a
-/// reduced load, because its followers need a round trip for each segment.
+/// Waits until every partition has a leader and a full ISR. The limit is extended only if a leader excludes a follower, or if a
+/// partition has very many segments. That also reduces the load, because a follower needs a round trip for each segment.
 async fn wait_for_full_isr(world: &World, cluster: &Cluster) {
     let has_many_segments = |found: &OutOfSync| {
         let mut nodes = cluster.nodes.iter();
         nodes.any(|node| node.segments(&found.topic, found.partition).len() > MANY_SEGMENTS)
     };
-    let mut missing = find_lasting_out_of_sync(cluster, IN_SYNC_LIMIT).await;
-    if let Some(found) = &missing {
+    let started_ms = cluster.now_ms();
+    if find_lasting_out_of_sync(cluster, IN_SYNC_LIMIT / 2).await.is_none() {
+        return;
+    }
+    // Check in the middle of the wait, because a follower needs time to catch up after its exclusion.
+    let has_exclusion = || {
+        cluster
+            .nodes
+            .iter()
+            .any(|node| node.has_positive_metric(EXCLUDED_FOLLOWERS))
+    };
+    let had_exclusion = has_exclusion();
+    let mut missing = find_lasting_out_of_sync(cluster, IN_SYNC_LIMIT / 2).await;
+    if let Some(found) = missing
+        .as_ref()
+        .filter(|found| had_exclusion || has_exclusion() || has_many_segments(found))
+    {
         world.phase.reduce_load(has_many_segments(found));
         missing = find_lasting_out_of_sync(cluster, EXCLUSION_LIMIT).await;
         world.phase.reduce_load(false);
     }
     if let Some(missing) = missing {
-        let message = format!(
-            "{} s after the faults stopped, no leader or a partial ISR: {missing:?}",
-            (IN_SYNC_LIMIT + EXCLUSION_LIMIT).as_secs()
-        );
+        let seconds = (cluster.now_ms() - started_ms) / 1000;
+        let message = format!("{seconds} s after the faults stopped, no leader or a partial ISR: {missing:?}");
         world.verdict.report("liveness", message);
     }
 }
@@ -229,6 +242,7 @@ async fn write(
     }
 }
 
+const EXCLUDED_FOLLOWERS: &str = "klamm_replica_excluded_followers";
 const STABLE_STATE: &str = "Stable";
 const IN_SYNC_LIMIT: Duration = Duration::from_secs(30);
 /// The longest backoff of a follower that a leader excludes from its ISRs.

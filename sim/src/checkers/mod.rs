@@ -25,6 +25,7 @@ pub mod producers;
 pub mod quorum;
 pub mod recovery_reads;
 pub mod remote_storage;
+pub mod replaced_leader;
 pub mod replicas;
 pub mod share_reset;
 pub mod skipped;
@@ -49,6 +50,7 @@ const HISTORY_CHECKERS: &[(&str, Checker)] = &[
     ("inconsistent offsets", inconsistent_offsets::check),
     ("duplicate", duplicate::check),
     ("lost write", lost_write::check),
+    ("replaced leader", replaced_leader::check),
     ("skipped", skipped::check),
     ("non-monotonic send", nonmonotonic_send::check),
     ("high watermark", high_watermark::check),

@@ -266,3 +266,28 @@ fn log_start_and_high_watermark_do_not_decrease() {
         .check(&["log start"]);
     script().bounds(1, 5).check(&["undeleted"]);
 }
+
+#[test]
+fn a_leader_must_not_acknowledge_writes_that_waited_while_it_was_replaced() {
+    let cases: [(&[&[i32]], &[&str]); 3] = [
+        (&[], &[]),
+        (&[&[2, 3]], &["replaced leader"]),
+        (&[&[2, 3], &[1, 2]], &[]),
+    ];
+    for (elections, expected) in cases {
+        let script = Script::new(&topic(false, 1), &[1, 2, 3]);
+        let paused_at = script.history.call();
+        let call = script.history.call();
+        let script = elections.iter().fold(script, |script, isr| script.elect(isr));
+        script.history.record_long_pause(NodeId(1), paused_at);
+        let acked = Observation::Acked {
+            values: vec![0],
+            base_offset: 0,
+            acks: Acks::Leader,
+        };
+        script
+            .history
+            .record_response(&Arc::from("client"), script.key, NodeId(1), call, acked);
+        script.check(expected);
+    }
+}
