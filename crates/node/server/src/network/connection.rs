@@ -5,7 +5,7 @@
 //! drained are sent in one write. A connection never blocks its thread: work that may read from disk is awaited on a disk
 //! thread, and a connection that exceeds its [`Share`] yields to the others on the thread.
 
-use std::future::{Future, Pending, pending};
+use std::future::{Future, pending};
 use std::ops::Range;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -15,15 +15,15 @@ use klamm_io::{
     ArrivalTracker, FileReadError, Progress, Stream, Tasks, TurnBudget, WakeGated, record_replication, time,
 };
 
+use super::close_reason::{CloseReason, log_close};
+use super::deadlines::{Deadlines, QUIET_INTERVAL, QuietTimer, wait_for_close};
 use super::frame_buffer::FrameBuffer;
 use super::listener_metrics::{BufferedBytes, ListenerMetrics};
 use super::request_phases::PhaseTimer;
-use crate::authentication::{AuthenticationError, FailureLog, FrameKind, SaslSession, log_authentication_error};
+use crate::authentication::{FailureLog, FrameKind, SaslSession};
 use crate::dispatch::Apis;
-use crate::quota::{
-    ConnectionActivity, ConnectionPermit, MemoryPool, MemoryReservation, Stopwatch, measure, measure_polls,
-};
-use crate::request::{Client, HandlerOutcome, InvalidFrame, RequestError, ResponseBuffer, peek_api_key};
+use crate::quota::{ConnectionPermit, MemoryPool, MemoryReservation, Stopwatch, measure, measure_polls};
+use crate::request::{Client, HandlerOutcome, ResponseBuffer, peek_api_key};
 
 /// The limits that a listener applies to each connection.
 #[derive(Clone, Debug)]
@@ -34,31 +34,6 @@ pub(crate) struct ConnectionLimits {
     pub(crate) idle_max: Duration,
     /// `queued.max.request.bytes`, shared by all connections.
     pub(crate) memory: MemoryPool,
-}
-
-/// The reason why a connection closed. This node initiates the close for the first four variants, and the peer causes all
-/// other variants.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum CloseReason {
-    #[error("the node is stopping")]
-    Stopping,
-    #[error("idle for longer than connections.max.idle.ms")]
-    Idle,
-    #[error("evicted, because max.connections is exceeded, the broker is isolated or the network thread was blocked")]
-    Evicted,
-    /// The SASL session expired without re-authentication (KIP-368).
-    #[error("the SASL session expired without re-authentication (connections.max.reauth.ms)")]
-    Expired,
-    #[error("closed by the peer")]
-    ByPeer,
-    #[error(transparent)]
-    Authentication(#[from] AuthenticationError),
-    #[error("{0}")]
-    Frame(InvalidFrame),
-    #[error(transparent)]
-    Request(#[from] RequestError),
-    #[error(transparent)]
-    Io(#[from] std::io::Error),
 }
 
 pub(crate) struct Connection {
@@ -77,22 +52,6 @@ pub(crate) struct Connection {
     arrivals: ArrivalTracker,
     share: TurnBudget,
     phases: PhaseTimer,
-}
-
-/// The timers and signals that interrupt a wait for the peer: shutdown, and `connections.max.idle.ms` without traffic in
-/// either direction.
-struct Deadlines<'a, F> {
-    /// The connection's progress indicator, which is updated whenever bytes are sent or received.
-    progress: &'a Progress,
-    closing: Pin<&'a mut F>,
-    quiet: QuietTimer<'a>,
-}
-
-/// Detects when a connection has been quiet long enough to release its buffers.
-struct QuietTimer<'a> {
-    timer: WakeGated<Pin<&'a mut time::Timeout<Pending<()>>>>,
-    /// Whether no data has arrived since the timer was set.
-    is_silent: bool,
 }
 
 impl Connection {
@@ -522,64 +481,8 @@ impl Connection {
     }
 }
 
-fn log_close(reason: &CloseReason, client: &Client, failure_log: &FailureLog) {
-    let peer = client.peer;
-    match reason {
-        CloseReason::Frame(frame) if frame.diagnose_protocol().is_some() => failure_log.log_close(peer, reason),
-        CloseReason::Request(RequestError::RemovedVersion { .. }) => failure_log.log_close(peer, reason),
-        CloseReason::Authentication(error) => log_authentication_error(error, client, "re-", failure_log),
-        CloseReason::Stopping
-        | CloseReason::Expired
-        | CloseReason::Idle
-        | CloseReason::Evicted
-        | CloseReason::ByPeer
-        | CloseReason::Io(_) => tracing::debug!(%peer, reason = %reason, "connection closed"),
-        CloseReason::Frame(_) | CloseReason::Request(_) => tracing::info!(%peer, reason = %reason, "connection closed"),
-    }
-}
-
-impl QuietTimer<'_> {
-    /// Completes when no data has arrived for one to two times [`QUIET_INTERVAL`]. Cancel safe.
-    async fn elapsed(&mut self) {
-        loop {
-            let _ = (&mut self.timer).await;
-            self.timer
-                .modify(|timer| timer.set(time::timeout(QUIET_INTERVAL, pending())));
-            if std::mem::replace(&mut self.is_silent, true) {
-                return;
-            }
-        }
-    }
-}
-
-/// Completes on shutdown, on eviction, or when the connection has made no `progress` for `idle_max`. The idle timeout may
-/// fire up to 25% late, because progress does not reset a timer. Instead, a single timer checks for progress each time it
-/// fires.
-async fn wait_for_close(
-    tasks: &Tasks,
-    idle_max: Duration,
-    progress: &Progress,
-    activity: &ConnectionActivity,
-) -> CloseReason {
-    let mut excess = pin!(activity.evicted());
-    let mut stopping = pin!(tasks.cancelled());
-    let mut silent_quarters = 0;
-    while silent_quarters < 4 {
-        tokio::select! {
-            biased;
-            () = stopping.as_mut() => return CloseReason::Stopping,
-            () = excess.as_mut() => return CloseReason::Evicted,
-            () = time::sleep(idle_max / 4) => {}
-        }
-        silent_quarters = if progress.take() { 0 } else { silent_quarters + 1 };
-    }
-    CloseReason::Idle
-}
-
 /// After a read of at least this many bytes, the connection immediately reads again into the remaining buffer space.
 const LARGE_READ_BYTES: usize = 32 * 1024;
-/// A connection that is quiet for one to two of these intervals releases its buffers.
-const QUIET_INTERVAL: Duration = Duration::from_millis(500);
 /// Buffers larger than this size are released as soon as they are empty. The size is Kafka's default maximum batch size
 /// plus headroom.
 const BUSY_BUFFER_BYTES_MAX: usize = 1024 * 1024 + 64 * 1024;

@@ -7,7 +7,8 @@ use klamm_io::{AcceptedConnection, Listener, NetworkThreads, TaskHandle, TaskKin
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use super::connection::{CloseReason, Connection, ConnectionLimits};
+use super::close_reason::CloseReason;
+use super::connection::{Connection, ConnectionLimits};
 use super::listener_metrics::ListenerMetrics;
 use crate::authentication::{FailureLog, SaslListener, TlsAcceptor, authenticate_sasl, wait_for_first_byte};
 use crate::dispatch::Apis;

@@ -1,6 +1,8 @@
 //! Sockets: the listeners of a node, and the connections that read frames and write responses.
 
+mod close_reason;
 mod connection;
+mod deadlines;
 mod frame_buffer;
 mod listener;
 mod listener_metrics;
