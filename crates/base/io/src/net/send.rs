@@ -7,7 +7,7 @@
 use std::io::{self, ErrorKind, IoSlice};
 use std::ops::Range;
 use std::os::fd::BorrowedFd;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use rustix::io::Errno;
 use rustix::net::SendAncillaryBuffer;
@@ -18,18 +18,28 @@ use super::file_read_error::{classify_sendfile_error, read_region};
 use crate::FileHandle;
 use crate::platform::{SEND_FLAGS, SEND_MORE, SENDFILE_BYTES_MAX, send_file};
 
-/// A flag that shows whether a long send is making progress. Every system call that sends bytes sets it.
+/// Shows whether a long send is making progress. Every system call that sends bytes records it. Only one task may use it.
 #[derive(Debug, Default)]
-pub struct Progress(AtomicBool);
+pub struct Progress {
+    count: AtomicU32,
+    /// The count at the last call of [`Self::take`].
+    taken_count: AtomicU32,
+}
 
 impl Progress {
     pub fn record(&self) {
-        self.0.store(true, Ordering::Relaxed);
+        self.count.store(self.count().wrapping_add(1), Ordering::Relaxed);
     }
 
-    /// Returns whether there was progress since the last call, and clears the flag.
+    /// Returns a number that changes whenever there is progress.
+    pub fn count(&self) -> u32 {
+        self.count.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether there was progress since the last call.
     pub fn take(&self) -> bool {
-        self.0.swap(false, Ordering::Relaxed)
+        let count = self.count();
+        self.taken_count.swap(count, Ordering::Relaxed) != count
     }
 }
 

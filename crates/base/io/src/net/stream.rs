@@ -103,6 +103,11 @@ impl Stream {
         self.transport().is_shut_down()
     }
 
+    /// Makes dropping the stream reset the connection, so that the kernel discards the unsent bytes immediately.
+    pub fn reset_on_close(&self) {
+        self.transport().reset_on_close();
+    }
+
     pub fn peer_addr(&self) -> io::Result<SocketAddr> {
         self.transport().peer_addr()
     }

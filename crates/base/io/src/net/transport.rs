@@ -45,6 +45,17 @@ impl Transport {
         }
     }
 
+    pub(super) fn reset_on_close(&self) {
+        match self {
+            Self::Tcp(stream) => {
+                // If the option cannot be set, the connection closes in the usual way.
+                let _ = rustix::net::sockopt::set_socket_linger(&**stream, Some(std::time::Duration::ZERO));
+            }
+            #[cfg(feature = "sim")]
+            Self::Sim(_) => {}
+        }
+    }
+
     pub(super) fn peer_addr(&self) -> io::Result<SocketAddr> {
         match self {
             Self::Tcp(stream) => stream.peer_addr(),
