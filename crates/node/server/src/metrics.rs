@@ -229,6 +229,12 @@ metrics! {
     MEMORY_POOL_USED "kafka_network_socketserver_memorypoolused"
         Some("kafka.network:type=SocketServer,name=MemoryPoolUsed"),
         "Bytes used in the request memory pool (queued.max.request.bytes)";
+    NETWORK_MEMORY "klamm_network_memory_bytes" None, "Bytes used in a memory pool for requests or responses";
+    NETWORK_MEMORY_MAX "klamm_network_memory_bytes_max" None, "Size in bytes of a memory pool for requests or responses";
+    NETWORK_MEMORY_WAITERS "klamm_network_memory_waiting_connections" None,
+        "Number of connections that wait for memory from a pool";
+    NETWORK_MEMORY_EXPIRED "klamm_network_memory_expired_connections_total" None,
+        "Number of stalled connections that were closed because other connections needed their memory";
     PURGATORY_SIZE "kafka_server_delayedoperationpurgatory_purgatorysize"
         Some("kafka.server:type=DelayedOperationPurgatory,name=PurgatorySize"),
         "Number of delayed requests waiting in the purgatory";

@@ -11,6 +11,7 @@ use klamm_protocol::frame;
 use klamm_protocol::messages::*;
 use klamm_types::ErrorCode;
 
+use super::metrics::value;
 use super::node::{CLIENT_PORT, CONTROLLER_PORT, Node, with_node};
 use super::produce::produce;
 
@@ -278,34 +279,7 @@ fn a_lower_limit_closes_the_least_recently_used_connections() {
     });
 }
 
-#[test]
-fn requests_wait_while_the_memory_pool_is_exhausted() {
-    const LIMITS: &str = "socket.request.max.bytes=100000\nqueued.max.request.bytes=100000\n";
-    with_node(LIMITS, |node| async move {
-        let io = node.io();
-        let partial_frame = [90_000_i32.to_be_bytes().as_slice(), &[0; 50]].concat();
-        let mut large = Vec::new();
-        for count in 0..2 {
-            // While any memory is left, a request may reserve more than the remainder. Send a complete request first,
-            // because a connection's first request reserves memory only after more of its bytes have arrived.
-            let mut stream = open(&io, CLIENT_PORT).await;
-            assert!(responds(&mut stream).await, "after {count}");
-            send(&mut stream, &partial_frame).await.unwrap();
-            time::sleep(PROMPTLY).await;
-            large.push(stream);
-        }
-        let mut late = open(&io, CLIENT_PORT).await;
-        assert!(!responds(&mut late).await);
-        // The controller has its own request memory pool, so it still responds.
-        assert!(responds(&mut open(&io, CONTROLLER_PORT).await).await);
-        large.pop();
-        time::sleep(PROMPTLY).await;
-        assert!(responds(&mut late).await);
-        assert!(responds(&mut open(&io, CLIENT_PORT).await).await);
-    });
-}
-
-/// A waiting produce must release its memory, because it may be waiting for replica fetches that use the same memory pool.
+/// A waiting produce must release its memory, because it may be waiting for other requests that use the same memory pool.
 #[test]
 fn a_waiting_produce_releases_its_request_memory() {
     const LIMITS: &str = "socket.request.max.bytes=100000\nqueued.max.request.bytes=100000\n";
@@ -316,7 +290,13 @@ fn a_waiting_produce_releases_its_request_memory() {
         for writer in &mut writers {
             send(writer, &records).await.unwrap();
         }
-        assert!(responds(&mut open(&node.io(), CLIENT_PORT).await).await);
+        time::sleep(PROMPTLY).await;
+        let used = value(
+            &node,
+            "kafka_network_socketserver_memorypoolused",
+            &[("node", "broker")],
+        );
+        assert_eq!(used, Some(0.0));
         let mut response = BytesMut::with_capacity(4096);
         let early = time::timeout(PROMPTLY, writers[0].read_buf(&mut response)).await;
         assert!(early.is_err(), "the records did not wait");
@@ -361,20 +341,19 @@ fn a_response_does_not_wait_for_the_memory_of_the_next_request() {
     const LIMITS: &str = "socket.request.max.bytes=100000\nqueued.max.request.bytes=100000\n";
     with_node(LIMITS, |node| async move {
         let io = node.io();
-        let mut writer = open(&io, CLIENT_PORT).await;
-        // The topic does not exist, which the node reports after a short wait.
-        let both = [produce(7, 1, &[(0, "x")]), api_versions_frame()].concat();
-        send(&mut writer, &both).await.unwrap();
-        let partial_frame = [90_000_i32.to_be_bytes().as_slice(), &[0; 50]].concat();
-        let mut large = Vec::new();
-        for _ in 0..2 {
+        let large_request = produce(8, 1, &[(0, &"x".repeat(90_000))]);
+        let mut stalled = Vec::new();
+        for _ in 0..3 {
             let mut stream = open(&io, CLIENT_PORT).await;
-            send(&mut stream, &partial_frame).await.unwrap();
-            time::sleep(PROMPTLY).await;
-            large.push(stream);
+            send(&mut stream, &large_request[..80_000]).await.unwrap();
+            stalled.push(stream);
         }
+        time::sleep(PROMPTLY).await;
+        let mut writer = open(&io, CLIENT_PORT).await;
+        let both = [api_versions_frame(), large_request].concat();
+        send(&mut writer, &both).await.unwrap();
         let mut response = BytesMut::with_capacity(4096);
-        let result = time::timeout(Duration::from_secs(1), writer.read_buf(&mut response)).await;
+        let result = time::timeout(PROMPTLY, writer.read_buf(&mut response)).await;
         assert!(matches!(result, Ok(Ok(count)) if count > 0));
     });
 }

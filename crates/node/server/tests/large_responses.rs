@@ -32,7 +32,7 @@ async fn check<R: Request>(node: &Node, request: &R, version: i16, is_offloaded:
     response
 }
 
-async fn create_large_topic(node: &Node) -> Uuid {
+pub(crate) async fn create_large_topic(node: &Node) -> Uuid {
     let expected = node.replicas.partitions_count() + MANY;
     assert_eq!(node.create_topic("large", MANY as i32).await, ErrorCode::NONE);
     while node.replicas.partitions_count() < expected {

@@ -16,6 +16,7 @@ mod follower_fetching;
 mod groups;
 mod large_responses;
 mod list_offsets;
+mod memory_limits;
 mod metrics;
 mod node;
 mod produce;

@@ -49,6 +49,7 @@ pub(crate) struct Node {
     pub(crate) configs: Arc<DynamicConfigs>,
     pub(crate) share_partitions: SharePartitions,
     pub(crate) broker: Arc<Broker>,
+    pub(crate) sockets: SocketServer,
     /// The time from startup until the broker was unfenced.
     pub(crate) started_in: Duration,
 }
@@ -76,7 +77,7 @@ impl LogLevels for Levels {
 /// Runs `test` against a new node with `extra_properties` added to its properties file.
 pub(crate) fn with_node<F: Future<Output = ()>>(extra_properties: &str, test: impl FnOnce(Node) -> F) {
     sim::run(1, |simulation| async move {
-        test(Node::start(&simulation, extra_properties).await).await
+        test(Node::start(&simulation, config(extra_properties)).await).await
     });
 }
 
@@ -150,12 +151,11 @@ fn registry(io: &Io, metadata: &MetadataCache) -> Registry {
 }
 
 impl Node {
-    async fn start(simulation: &Simulation, extra_properties: &str) -> Self {
+    async fn start(simulation: &Simulation, config: Arc<NodeConfig>) -> Self {
         let host = simulation.host("node");
         let io = host.io();
-        format_disk(&io, !extra_properties.contains("controller.quorum.voters"));
+        format_disk(&io, config.properties().get("controller.quorum.voters").is_none());
         let started_at = io.clock.monotonic();
-        let config = config(extra_properties);
         let quorum = Quorum::start(&io, quorum_config(&config)).await.unwrap();
         let controller = start_controller(&io, &config, &quorum);
         let mut publisher = MetadataPublisher::new();
@@ -218,6 +218,7 @@ impl Node {
             configs,
             share_partitions,
             broker,
+            sockets,
         }
     }
 
@@ -228,6 +229,13 @@ impl Node {
     /// Moves the wall clock by `milliseconds`. A negative value moves the clock backward.
     pub(crate) fn step_clock(&self, milliseconds: i64) {
         self.host.clock.step_wall(milliseconds);
+    }
+
+    /// Suspends the node's tasks for `duration`, like `SIGSTOP`.
+    pub(crate) async fn pause_for(&self, duration: Duration) {
+        self.host.pause();
+        klamm_io::time::sleep(duration).await;
+        self.host.resume();
     }
 
     pub(crate) fn disk(&self) -> &sim::SimDisk {

@@ -27,6 +27,8 @@ keys! {
     QUEUED_MAX_REQUESTS: i32 = high("queued.max.requests", "500").at_least(1);
     /// Maximum bytes of queued requests before the node stops reading from sockets; -1 for no limit.
     QUEUED_MAX_REQUEST_BYTES: i64 = medium("queued.max.request.bytes", "-1");
+    /// Maximum bytes of unsent responses before the node delays requests with large responses; -1 for no limit.
+    KLAMM_QUEUED_MAX_RESPONSE_BYTES: i64 = medium("klamm.queued.max.response.bytes", "-1").internal();
     /// Socket send buffer size (SO_SNDBUF) of each connection; -1 uses the OS default.
     SOCKET_SEND_BUFFER_BYTES: i32 = high("socket.send.buffer.bytes", "102400");
     /// Socket receive buffer size (SO_RCVBUF) of each connection; the OS default is used if this is -1 or not set

@@ -61,8 +61,8 @@ impl SaslListener {
     }
 
     /// Creates the node's memory pool for authentication frames.
-    pub(crate) fn memory() -> MemoryPool {
-        MemoryPool::new("logins", POOL_BYTES)
+    pub(crate) fn memory(io: &Io) -> MemoryPool {
+        MemoryPool::new(POOL_BYTES, &io.clock)
     }
 
     pub(super) fn check_length(&self, length: i32) -> Result<usize, AuthenticationError> {

@@ -10,6 +10,7 @@ mod api_reference;
 #[macro_use]
 pub(crate) mod api_table;
 pub(crate) mod invoke;
+mod memory_needs;
 mod offload;
 mod readiness;
 

@@ -3,7 +3,7 @@
 use crate::authentication::{AuthenticationError, FailureLog, log_authentication_error};
 use crate::request::{Client, InvalidFrame, RequestError};
 
-/// The reason why a connection closed. This node initiates the close for the first four variants, and the peer causes all
+/// The reason why a connection closed. This node initiates the close for the first six variants, and the peer causes all
 /// other variants.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CloseReason {
@@ -16,6 +16,10 @@ pub(crate) enum CloseReason {
     /// The SASL session expired without re-authentication (KIP-368).
     #[error("the SASL session expired without re-authentication (connections.max.reauth.ms)")]
     Expired,
+    #[error("the client stopped in the middle of a request while other clients waited for queued.max.request.bytes")]
+    StalledRequest,
+    #[error("the client read no responses while other clients needed their memory")]
+    StalledResponse,
     #[error("closed by the peer")]
     ByPeer,
     #[error(transparent)]
@@ -33,6 +37,7 @@ pub(super) fn log_close(reason: &CloseReason, client: &Client, failure_log: &Fai
     match reason {
         CloseReason::Frame(frame) if frame.diagnose_protocol().is_some() => failure_log.log_close(peer, reason),
         CloseReason::Request(RequestError::RemovedVersion { .. }) => failure_log.log_close(peer, reason),
+        CloseReason::StalledRequest | CloseReason::StalledResponse => failure_log.log_close(peer, reason),
         CloseReason::Authentication(error) => log_authentication_error(error, client, "re-", failure_log),
         CloseReason::Stopping
         | CloseReason::Expired

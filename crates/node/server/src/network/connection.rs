@@ -3,7 +3,7 @@
 //! Invariants: responses are sent in request order; while a request waits (a fetch for data, a produce for replication)
 //! the connection reads nothing further, like a muted channel in Kafka; all responses that are ready when the input is
 //! drained are sent in one write. A connection never blocks its thread: work that may read from disk is awaited on a disk
-//! thread, and a connection that exceeds its [`Share`] yields to the others on the thread.
+//! thread, and a connection that exceeds its [`TurnBudget`] yields to the others on the thread.
 
 use std::future::{Future, pending};
 use std::ops::Range;
@@ -16,13 +16,14 @@ use klamm_io::{
 };
 
 use super::close_reason::{CloseReason, log_close};
+use super::connection_memory::ConnectionMemory;
 use super::deadlines::{Deadlines, QUIET_INTERVAL, QuietTimer, wait_for_close};
 use super::frame_buffer::FrameBuffer;
 use super::listener_metrics::{BufferedBytes, ListenerMetrics};
 use super::request_phases::PhaseTimer;
 use crate::authentication::{FailureLog, FrameKind, SaslSession};
 use crate::dispatch::Apis;
-use crate::quota::{ConnectionPermit, MemoryPool, MemoryReservation, Stopwatch, measure, measure_polls};
+use crate::quota::{ConnectionPermit, MemoryReservation, NetworkMemory, PoolKind, Stopwatch, measure, measure_polls};
 use crate::request::{Client, HandlerOutcome, ResponseBuffer, peek_api_key};
 
 /// The limits that a listener applies to each connection.
@@ -32,8 +33,8 @@ pub(crate) struct ConnectionLimits {
     pub(crate) frame_bytes_max: usize,
     /// `connections.max.idle.ms`.
     pub(crate) idle_max: Duration,
-    /// `queued.max.request.bytes`, shared by all connections.
-    pub(crate) memory: MemoryPool,
+    /// The memory pools, shared by all connections.
+    pub(crate) memory: Arc<NetworkMemory>,
 }
 
 pub(crate) struct Connection {
@@ -42,17 +43,20 @@ pub(crate) struct Connection {
     stream: Stream,
     apis: Apis,
     client: Client,
-    limits: ConnectionLimits,
+    /// `connections.max.idle.ms`.
+    idle_max: Duration,
     received: FrameBuffer,
     outgoing: ResponseBuffer,
     buffered: BufferedBytes,
-    /// Request memory reserved for the partially received frame.
-    partial_frame_memory: Option<MemoryReservation>,
+    memory: ConnectionMemory,
     permit: ConnectionPermit,
     arrivals: ArrivalTracker,
     share: TurnBudget,
     phases: PhaseTimer,
 }
+
+/// The pool and the size of a request that is large enough to be charged while it is being processed.
+type RequestCharge = (PoolKind, usize);
 
 impl Connection {
     pub(crate) fn new(
@@ -70,11 +74,11 @@ impl Connection {
             stream,
             apis: apis.for_connection(),
             client,
-            limits,
+            idle_max: limits.idle_max,
             received,
             outgoing: ResponseBuffer::default(),
             buffered: BufferedBytes::new(metrics.buffer_bytes.clone()),
-            partial_frame_memory: None,
+            memory: ConnectionMemory::new(limits.memory),
             permit,
             arrivals: ArrivalTracker::default(),
             share: TurnBudget::default(),
@@ -103,13 +107,14 @@ impl Connection {
     async fn serve_requests(&mut self, tasks: &Tasks) -> CloseReason {
         let progress = Progress::default();
         let activity = self.permit.activity();
-        let closing = pin!(wait_for_close(tasks, self.limits.idle_max, &progress, &activity));
+        let closing = pin!(wait_for_close(tasks, self.idle_max, &progress, &activity));
         let mut closing = pin!(WakeGated::new(closing));
         loop {
             tokio::select! {
                 biased;
                 ready = self.stream.readable() => if let Err(e) = ready { return e.into() },
                 reason = closing.as_mut() => return reason,
+                () = self.memory.wait_for_stalled_request() => return CloseReason::StalledRequest,
             }
             activity.mark_active();
             // Boxed so that an inactive connection does not store this future.
@@ -136,12 +141,14 @@ impl Connection {
             },
         };
         loop {
-            self.reserve_for_partial_frame(&mut deadlines).await?;
+            self.prepare_read(&mut deadlines).await?;
+            let has_partial_frame = !self.received.is_empty();
             let mut space = self.received.space();
             let count = tokio::select! {
                 biased;
                 read = self.stream.read_buf(&mut space) => read?,
                 reason = deadlines.closing.as_mut() => return Err(reason),
+                () = self.memory.wait_for_stalled_request(), if has_partial_frame => return Err(CloseReason::StalledRequest),
                 () = deadlines.quiet.elapsed() => return Ok(()),
             };
             if count == 0 {
@@ -162,28 +169,39 @@ impl Connection {
         }
     }
 
-    /// Reserves request memory for a partially received frame before reading the rest, if memory is limited.
-    async fn reserve_for_partial_frame<F: Future<Output = CloseReason>>(
+    /// Grows the receive buffer as far as the memory pool allows. Waits only if the buffer is full and the pool is exhausted.
+    async fn prepare_read<F: Future<Output = CloseReason>>(
         &mut self,
         deadlines: &mut Deadlines<'_, F>,
     ) -> Result<(), CloseReason> {
-        if !self.limits.memory.is_bounded() || self.partial_frame_memory.is_some() {
-            return Ok(());
+        let preferred_bytes = self.received.compact();
+        if preferred_bytes > self.memory.buffer_bytes_max() {
+            let (frame_start, frame_bytes) = self.received.partial_frame();
+            let pool = self.apis.request_pool(&self.client, frame_start, frame_bytes);
+            self.memory.try_grow_buffer(pool, preferred_bytes);
+            if self.received.pending_bytes() >= self.memory.buffer_bytes_max() {
+                tokio::select! {
+                    biased;
+                    // Boxed to keep the connection's future small.
+                    () = Box::pin(self.memory.reserve_frame(pool, frame_bytes)) => {}
+                    reason = deadlines.closing.as_mut() => return Err(reason),
+                }
+            }
         }
-        if let Some(bytes) = self.received.partial_frame_length() {
-            self.partial_frame_memory = Some(self.reserve_memory(bytes, deadlines).await?);
-        }
+        self.received.grow(preferred_bytes.min(self.memory.buffer_bytes_max()));
         Ok(())
     }
 
-    async fn reserve_memory<F: Future<Output = CloseReason>>(
-        &self,
+    /// Waits for the memory to build a large response, so that unread responses cannot accumulate.
+    async fn reserve_response<F: Future<Output = CloseReason>>(
+        &mut self,
         bytes: usize,
         deadlines: &mut Deadlines<'_, F>,
     ) -> Result<MemoryReservation, CloseReason> {
+        self.flush(deadlines).await?;
         tokio::select! {
             biased;
-            reservation = self.limits.memory.reserve(bytes) => Ok(reservation),
+            reservation = self.memory.reserve_response(bytes) => Ok(reservation),
             reason = deadlines.closing.as_mut() => Err(reason),
         }
     }
@@ -193,9 +211,10 @@ impl Connection {
     /// writes.
     fn record_read(&mut self, mut count: usize) {
         self.arrivals.record_arrival();
+        self.memory.record_read(count);
         self.received.received(count);
-        while count >= LARGE_READ_BYTES && self.received.space_left().len() >= LARGE_READ_BYTES {
-            count = self.stream.read_now(self.received.space_left());
+        while count >= LARGE_READ_BYTES && self.received.space().len() >= LARGE_READ_BYTES {
+            count = self.stream.read_now(self.received.space());
             self.received.received(count);
         }
         self.phases.arrived();
@@ -209,7 +228,13 @@ impl Connection {
         match self.handle_frames(deadlines).await {
             Ok(()) => self.flush(deadlines).await?,
             // The peer is not reading, or has disconnected.
-            Err(reason @ (CloseReason::Idle | CloseReason::Evicted | CloseReason::Io(_))) => return Err(reason),
+            Err(
+                reason @ (CloseReason::Idle
+                | CloseReason::Evicted
+                | CloseReason::StalledRequest
+                | CloseReason::StalledResponse
+                | CloseReason::Io(_)),
+            ) => return Err(reason),
             Err(
                 reason @ (CloseReason::Stopping
                 | CloseReason::Expired
@@ -219,14 +244,15 @@ impl Connection {
                 | CloseReason::Request(_)),
             ) => {
                 // Before closing the connection, send the responses to the earlier requests.
-                let _ = Box::pin(time::timeout(CLOSE_FLUSH_TIMEOUT, self.send(deadlines.progress))).await;
+                let _ = Box::pin(time::timeout(CLOSE_FLUSH_TIMEOUT, self.send(None, deadlines.progress))).await;
                 return Err(reason);
             }
         }
-        if self.received.is_empty() && self.received.capacity() > BUSY_BUFFER_BYTES_MAX {
+        let is_large = self.received.is_empty() && self.received.capacity() > BUSY_BUFFER_BYTES_MAX;
+        if is_large || self.memory.is_buffer_memory_scarce() {
             self.received.shrink();
         }
-        self.buffered.set(self.received.capacity());
+        self.record_buffer_size();
         Ok(())
     }
 
@@ -235,19 +261,7 @@ impl Connection {
         deadlines: &mut Deadlines<'_, F>,
     ) -> Result<(), CloseReason> {
         while let Some(range) = self.received.next_frame().map_err(CloseReason::Frame)? {
-            // The first frame after a read is the one that was partially received.
-            let reservation = self
-                .partial_frame_memory
-                .take()
-                .or_else(|| self.limits.memory.try_reserve(range.len()));
-            let mut reservation = match reservation {
-                Some(reservation) => reservation,
-                None => {
-                    // The future is boxed because this flush is rare and would otherwise enlarge every connection's future.
-                    Box::pin(self.flush(deadlines)).await?;
-                    self.reserve_memory(range.len(), deadlines).await?
-                }
-            };
+            self.memory.record_complete_frame();
             // Boxed to keep the connection's future small.
             if self.sasl.is_some() && Box::pin(self.reauthenticate(range.clone(), deadlines)).await? {
                 continue;
@@ -262,17 +276,19 @@ impl Connection {
                     reason = deadlines.closing.as_mut() => return Err(reason),
                 }
             }
+            let estimate = match self.estimate_large_response(range.clone()) {
+                Some(bytes) => Some(Box::pin(self.reserve_response(bytes, deadlines)).await?),
+                None => None,
+            };
             let mut stopwatch = self.apis.start_stopwatch(self.received.frame(range.clone()));
             self.outgoing.exempt_from_request_quota();
-            let mut outcome = measure(stopwatch.as_deref_mut(), || self.handle(range, &mut reservation))?;
+            let (mut outcome, charge) = measure(stopwatch.as_deref_mut(), || self.handle(range))?;
             // Borrow the deferred reply instead of moving it, so that the connection's future stores only one copy.
             while let HandlerOutcome::Deferred(reply) = &mut outcome {
                 self.phases.deferred();
-                if !reply.is_processing() {
-                    // Release the request memory, because this request may be waiting for requests from other brokers that
-                    // need memory from the same pool.
-                    reservation.release();
-                }
+                // A request that only waits is not charged, because it may be waiting for requests that need the same pool.
+                let charge = charge.filter(|_| reply.is_processing());
+                let _request_memory = charge.map(|(pool, bytes)| self.memory.charge_request(pool, bytes));
                 self.release_buffers_for_wait(reply.releases_buffers());
                 self.flush(deadlines).await?;
                 let has_buffer = self.received.is_empty() && self.received.capacity() > 0;
@@ -288,12 +304,11 @@ impl Connection {
                 outcome = next;
             }
             let mute_ms = self.record_request_time(stopwatch);
-            if mute_ms > 0 {
-                drop(reservation);
-                Box::pin(self.mute(mute_ms, deadlines)).await?;
+            if estimate.is_some() || self.has_large_responses() {
+                self.flush_estimated(estimate, deadlines).await?;
             }
-            if self.outgoing.is_large() {
-                self.flush(deadlines).await?;
+            if mute_ms > 0 {
+                Box::pin(self.mute(mute_ms, deadlines)).await?;
             }
             if !self.received.is_empty() && self.share.is_exhausted() {
                 // Send finished responses before yielding to other connections.
@@ -302,6 +317,18 @@ impl Connection {
             }
         }
         Ok(())
+    }
+
+    fn estimate_large_response(&mut self, range: Range<usize>) -> Option<usize> {
+        if !self.memory.limits_responses() {
+            return None;
+        }
+        self.apis.estimate_large_response(self.received.frame(range))
+    }
+
+    /// Returns whether the responses should be sent before the next request is handled.
+    fn has_large_responses(&self) -> bool {
+        self.outgoing.is_large() || self.memory.is_response_memory_scarce(self.outgoing.size())
     }
 
     /// Records a completed request's processing time and returns the throttle time in milliseconds.
@@ -321,8 +348,10 @@ impl Connection {
             return self.release_buffers();
         }
         let is_large = self.received.capacity() > BUSY_BUFFER_BYTES_MAX;
-        if self.received.is_empty() && (is_large || self.limits.memory.is_bounded()) {
+        let is_unused = self.received.is_empty() && (is_large || self.memory.limits_requests());
+        if is_unused || self.memory.is_buffer_memory_scarce() {
             self.received.shrink();
+            self.record_buffer_size();
         }
     }
 
@@ -333,9 +362,10 @@ impl Connection {
         deadlines: &mut Deadlines<'_, F>,
     ) -> Result<(), CloseReason> {
         self.flush(deadlines).await?;
+        self.release_buffers_for_wait(false);
         let mut remaining = Duration::from_millis(u64::try_from(ms).unwrap_or(0));
         while !remaining.is_zero() {
-            let part = remaining.min((self.limits.idle_max / 8).max(Duration::from_millis(1)));
+            let part = remaining.min((self.idle_max / 8).max(Duration::from_millis(1)));
             tokio::select! {
                 biased;
                 () = time::sleep(part) => {}
@@ -388,11 +418,7 @@ impl Connection {
     }
 
     /// Dispatches a frame, together with any following frames that can be batched with it.
-    fn handle(
-        &mut self,
-        range: Range<usize>,
-        reservation: &mut MemoryReservation,
-    ) -> Result<HandlerOutcome, CloseReason> {
+    fn handle(&mut self, range: Range<usize>) -> Result<(HandlerOutcome, Option<RequestCharge>), CloseReason> {
         if self.stream.is_shut_down() {
             // The client has retried on another connection, so this request could duplicate or overwrite a newer one.
             return Err(CloseReason::Evicted);
@@ -403,12 +429,16 @@ impl Connection {
             let apis = &self.apis;
             let mut ranges = self.received.take_frames_while(|frame| apis.is_batchable(frame));
             if !ranges.is_empty() {
-                reservation.add(ranges.iter().map(Range::len).sum());
                 ranges.insert(0, range);
+                let bytes = ranges.iter().map(Range::len).sum();
                 let frames = self.received.frames(&ranges);
                 let outcome = apis.handle_together(&mut self.client, frames, &mut self.outgoing);
                 self.phases.handled(ranges.len(), false);
-                return Ok(outcome?);
+                let charge = self
+                    .memory
+                    .is_charged_request(bytes)
+                    .then_some((PoolKind::Requests, bytes));
+                return Ok((outcome?, charge));
             }
         }
         let frame = self.received.frame(range);
@@ -416,14 +446,25 @@ impl Connection {
             record_replication();
             self.outgoing.mark_follower_fetch();
         }
+        let is_charged = self.memory.is_charged_request(frame.len());
+        let charge = is_charged.then(|| (self.apis.request_pool(&self.client, frame, frame.len()), frame.len()));
         let outcome = self.apis.handle(&mut self.client, frame, &mut self.outgoing);
         self.phases.handled(1, self.outgoing.take_is_follower_fetch());
-        Ok(outcome?)
+        Ok((outcome?, charge))
     }
 
     /// Writes all responses. Times out if the peer reads nothing for too long.
-    async fn flush<F: Future<Output = CloseReason>>(
+    fn flush<F: Future<Output = CloseReason>>(
         &mut self,
+        deadlines: &mut Deadlines<'_, F>,
+    ) -> impl Future<Output = Result<(), CloseReason>> {
+        self.flush_estimated(None, deadlines)
+    }
+
+    /// Like [`Self::flush`], for a response that holds a reservation of its estimated size.
+    async fn flush_estimated<F: Future<Output = CloseReason>>(
+        &mut self,
+        estimate: Option<MemoryReservation>,
         deadlines: &mut Deadlines<'_, F>,
     ) -> Result<(), CloseReason> {
         self.phases.sending();
@@ -434,7 +475,7 @@ impl Connection {
         }
         let reason = tokio::select! {
             biased;
-            sent = self.send(deadlines.progress) => return Ok(sent?),
+            sent = self.send(estimate, deadlines.progress) => return sent,
             reason = deadlines.closing.as_mut() => reason,
         };
         // Discard the responses. Part of a response may already have been sent, so sending the buffer again would corrupt
@@ -443,7 +484,7 @@ impl Connection {
         Err(reason)
     }
 
-    async fn send(&mut self, progress: &Progress) -> std::io::Result<()> {
+    async fn send(&mut self, estimate: Option<MemoryReservation>, progress: &Progress) -> Result<(), CloseReason> {
         self.apis.count_errors(&mut self.outgoing);
         let (only, all);
         let parts = match self.outgoing.only_bytes() {
@@ -456,7 +497,15 @@ impl Connection {
                 all.as_slice()
             }
         };
-        let sent = self.stream.send_with_progress(parts, progress).await;
+        let sent = tokio::select! {
+            biased;
+            sent = self.stream.send_with_progress(parts, progress) => sent,
+            () = self.memory.wait_for_stalled_response(self.outgoing.memory_bytes(), estimate, progress) => {
+                // After an orderly close, the kernel would keep the unsent bytes for minutes.
+                self.stream.reset_on_close();
+                return Err(CloseReason::StalledResponse);
+            }
+        };
         if let Some(error) = sent.as_ref().err().and_then(FileReadError::from_io_error)
             && let (Apis::Broker(broker), Some(directory)) = (&self.apis, self.outgoing.directory_of(error))
         {
@@ -464,7 +513,7 @@ impl Connection {
         }
         self.outgoing.clear();
         self.phases.sent();
-        sent
+        Ok(sent?)
     }
 
     /// Marks the connection as inactive and releases its unused buffers.
@@ -477,6 +526,11 @@ impl Connection {
         self.received.shrink();
         self.outgoing.shrink();
         self.phases.shrink();
+        self.record_buffer_size();
+    }
+
+    fn record_buffer_size(&mut self) {
+        self.memory.shrink_buffer(self.received.capacity());
         self.buffered.set(self.received.capacity());
     }
 }

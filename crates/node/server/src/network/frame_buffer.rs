@@ -88,16 +88,16 @@ impl FrameBuffer {
             .collect()
     }
 
-    /// Returns the bytes of a range from [`FrameBuffer::next_frame`], valid until the next [`FrameBuffer::space`].
+    /// Returns the bytes of a range from [`FrameBuffer::next_frame`], valid until the buffer is compacted or shrunk.
     pub(crate) fn frame(&mut self, range: Range<usize>) -> &mut [u8] {
         self.bytes.get_mut(range).unwrap_or_default()
     }
 
-    /// Returns the buffer space for the next read. A partial frame is moved to the front if too little space follows it.
-    /// The buffer grows to at most twice its size if a partial frame fills most of the buffer, or if the last read filled
-    /// the whole buffer.
-    pub(crate) fn space(&mut self) -> &mut [u8] {
-        let frame = self.declared_length().ok().flatten().unwrap_or(0) + LENGTH_BYTES;
+    /// Moves a partial frame to the front if too little space follows it, and returns the preferred size for the next read.
+    /// That is up to twice the current size if a partial frame fills most of the buffer, or if the last read filled the
+    /// whole buffer.
+    pub(crate) fn compact(&mut self) -> usize {
+        let (_, frame) = self.partial_frame();
         let missing = frame.saturating_sub(self.end - self.start).max(READ_BYTES_MIN);
         if self.start == self.end {
             (self.start, self.end) = (0, 0);
@@ -107,7 +107,7 @@ impl FrameBuffer {
             self.start = 0;
         }
         let len = self.bytes.len();
-        let target = if len < READ_BYTES_MIN {
+        if len < READ_BYTES_MIN {
             READ_BYTES_MIN
         } else if self.start == 0 && self.end * 2 > len {
             // Make space for the rest of this frame and the start of the next frame, but never for more than twice the
@@ -122,19 +122,24 @@ impl FrameBuffer {
             (len * 2).min(READ_BYTES_MAX)
         } else {
             len
-        };
-        if target > len {
-            self.bytes.resize(target, 0);
         }
+    }
+
+    /// Enlarges the buffer to `capacity`, if it is smaller.
+    pub(crate) fn grow(&mut self, capacity: usize) {
+        if capacity > self.bytes.len() {
+            // Allocate exactly the size that the connection is charged for.
+            self.bytes.reserve_exact(capacity - self.bytes.len());
+            self.bytes.resize(capacity, 0);
+        }
+    }
+
+    /// Returns the free space for the next read.
+    pub(crate) fn space(&mut self) -> &mut [u8] {
         &mut self.bytes[self.end..]
     }
 
-    /// Returns the space that the last read left unused.
-    pub(crate) fn space_left(&mut self) -> &mut [u8] {
-        &mut self.bytes[self.end..]
-    }
-
-    /// Records that `count` bytes were read into [`FrameBuffer::space`] or [`FrameBuffer::space_left`].
+    /// Records that `count` bytes were read into [`FrameBuffer::space`].
     pub(crate) fn received(&mut self, count: usize) {
         self.end = (self.end + count).min(self.bytes.len());
         self.was_filled = self.end == self.bytes.len();
@@ -152,9 +157,16 @@ impl FrameBuffer {
         self.has_received_frame
     }
 
-    /// Returns the size of a partially received frame. [`FrameBuffer::next_frame`] reports invalid sizes.
-    pub(crate) fn partial_frame_length(&self) -> Option<usize> {
-        self.declared_length().ok().flatten()
+    /// Returns the number of received bytes that have not been consumed.
+    pub(crate) fn pending_bytes(&self) -> usize {
+        self.end - self.start
+    }
+
+    /// Returns the received part of the next frame's body, and the frame's declared size with its prefix.
+    /// [`FrameBuffer::next_frame`] reports invalid sizes.
+    pub(crate) fn partial_frame(&self) -> (&[u8], usize) {
+        let body = self.bytes.get(self.start + LENGTH_BYTES..self.end).unwrap_or_default();
+        (body, self.declared_length().ok().flatten().unwrap_or(0) + LENGTH_BYTES)
     }
 
     pub(crate) fn capacity(&self) -> usize {
@@ -162,10 +174,10 @@ impl FrameBuffer {
     }
 
     /// Shrinks the buffer to the size of the partial frame that it holds. A large partial frame is not moved if it fills at
-    /// least half of the buffer, so that a peer that sends one byte at a time cannot cause a copy for each byte.
+    /// least a quarter of the buffer, so that a peer that sends one byte at a time cannot cause a copy for each byte.
     pub(crate) fn shrink(&mut self) {
         let pending = self.bytes.get(self.start..self.end).unwrap_or_default();
-        if pending.len() > READ_BYTES_MIN {
+        if pending.len() > READ_BYTES_MIN && pending.len() >= self.bytes.len() / 4 {
             return;
         }
         let pending = pending.to_vec();
@@ -201,10 +213,16 @@ const FRAMES_PER_READ_TARGET: usize = 64;
 mod tests {
     use super::*;
 
+    fn prepare(buffer: &mut FrameBuffer) -> &mut [u8] {
+        let capacity = buffer.compact();
+        buffer.grow(capacity);
+        buffer.space()
+    }
+
     fn feed(buffer: &mut FrameBuffer, mut bytes: &[u8]) -> Vec<Vec<u8>> {
         let mut frames = Vec::new();
         while !bytes.is_empty() {
-            let space = buffer.space();
+            let space = prepare(buffer);
             let count = space.len().min(bytes.len());
             space[..count].copy_from_slice(&bytes[..count]);
             buffer.received(count);
@@ -224,7 +242,7 @@ mod tests {
     fn other_protocols_are_detected_by_their_first_bytes() {
         let check = |sent: &[u8], expected: &str| {
             let mut buffer = FrameBuffer::new(100 << 20);
-            buffer.space()[..sent.len()].copy_from_slice(sent);
+            prepare(&mut buffer)[..sent.len()].copy_from_slice(sent);
             buffer.received(sent.len());
             let message = buffer.next_frame().unwrap_err().to_string();
             assert!(message.contains(expected), "{message}");
@@ -262,7 +280,7 @@ mod tests {
             vec![0; 3],
         ]
         .concat();
-        buffer.space()[..stream.len()].copy_from_slice(&stream);
+        prepare(&mut buffer)[..stream.len()].copy_from_slice(&stream);
         buffer.received(stream.len());
         let predicate = |frame: &[u8]| frame.first() == Some(&b'p');
         let mut frames_taken = Vec::new();
@@ -285,7 +303,7 @@ mod tests {
     fn a_declared_size_allocates_no_memory() {
         let mut buffer = FrameBuffer::new(100 << 20);
         feed(&mut buffer, &(100_i32 << 20).to_be_bytes());
-        buffer.space();
+        prepare(&mut buffer);
         assert!(buffer.capacity() <= 2 * READ_BYTES_MIN, "{}", buffer.capacity());
     }
 
@@ -333,7 +351,7 @@ mod tests {
     fn invalid_lengths_are_rejected() {
         for length in [-1, i32::MIN, 1025, i32::MAX] {
             let mut buffer = FrameBuffer::new(1024);
-            buffer.space()[..4].copy_from_slice(&length.to_be_bytes());
+            prepare(&mut buffer)[..4].copy_from_slice(&length.to_be_bytes());
             buffer.received(4);
             assert_eq!(buffer.next_frame(), Err(InvalidFrame { length }));
         }

@@ -2,6 +2,7 @@
 
 mod close_reason;
 mod connection;
+mod connection_memory;
 mod deadlines;
 mod frame_buffer;
 mod listener;

@@ -21,7 +21,7 @@ use crate::authentication::{FailureLog, SaslListener, TlsAcceptor, TokenCredenti
 use crate::config::NodeSecurity;
 use crate::dispatch::Apis;
 use crate::metrics::connections_max;
-use crate::quota::{ConnectionQuotas, MemoryPool};
+use crate::quota::{ConnectionQuotas, MemoryPool, NetworkMemory};
 
 /// A listener that is bound and refuses connections.
 #[derive(Debug)]
@@ -38,9 +38,9 @@ pub struct SocketServer {
     controller_quotas: ConnectionQuotas,
     /// Limits for broker and client connections.
     limits: ConnectionLimits,
-    /// The memory pool for controller requests. It is separate from the broker's pool, so that a flood of requests to the
+    /// The memory pools of the controller. They are separate from the broker's pools, so that a flood of requests to the
     /// broker cannot cut the broker off from the controller in the same process.
-    controller_memory: MemoryPool,
+    controller_memory: Arc<NetworkMemory>,
     tasks: Tasks,
     io: Io,
     connections_max: Gauge,
@@ -137,8 +137,6 @@ impl SocketServer {
         } else {
             (eighths(5), eighths(1))
         };
-        let default_bytes_max = io.memory_limit.map(|limit| limit / MEMORY_LIMIT_DIVISOR);
-        let request_bytes_max = config.buffer_bytes(keys::QUEUED_MAX_REQUEST_BYTES, default_bytes_max);
         let server = Self {
             threads: Arc::new(ListenerThreads::start(io, config, &tasks)?),
             broker_quotas: ConnectionQuotas::new(io, config, &broker, broker_max),
@@ -146,21 +144,19 @@ impl SocketServer {
             limits: ConnectionLimits {
                 frame_bytes_max: usize::try_from(config.get(keys::SOCKET_REQUEST_MAX_BYTES)).unwrap_or(0),
                 idle_max: idle_max(config.get(keys::CONNECTIONS_MAX_IDLE_MS)),
-                memory: MemoryPool::new("broker", request_bytes_max),
+                memory: NetworkMemory::new(io, config, "broker"),
             },
-            controller_memory: MemoryPool::new("controller", request_bytes_max),
+            controller_memory: NetworkMemory::new(io, config, "controller"),
             tasks,
             connections_max: connections_max(&io.metrics),
             request_phases: config.measures_requests().then(|| RequestPhases::start(io)),
             io: io.clone(),
             security,
             delegation_tokens: Arc::new(TokenCredentials::new(io, config)),
-            authentication_memory: SaslListener::memory(),
+            authentication_memory: SaslListener::memory(io),
         };
         io.metrics.register(&server.delegation_tokens);
         server.report_connections_max();
-        server.limits.memory.register_metrics(&io.metrics);
-        server.controller_memory.register_metrics(&io.metrics);
         server.broker_quotas.resolve_overrides(config).await;
         server.controller_quotas.resolve_overrides(config).await;
         Ok(server)
@@ -169,6 +165,12 @@ impl SocketServer {
     fn report_connections_max(&self) {
         let max = self.broker_quotas.max();
         self.connections_max.set(i64::try_from(max).unwrap_or(i64::MAX));
+    }
+
+    /// Returns the reason why connections have been waiting for memory for a long time, or `None` if they have not.
+    pub fn unready_reason(&self) -> Option<&'static str> {
+        let broker_reason = self.limits.memory.unready_reason();
+        broker_reason.or_else(|| self.controller_memory.unready_reason())
     }
 
     /// Replaces the network threads that a hung disk blocks. Call it once per second.
@@ -283,9 +285,6 @@ const ENVELOPE_BYTES_MAX: usize = 64 * 1024;
 /// The number of connections that is allowed even if the file descriptor limit is very low. A cluster needs this many
 /// connections to start.
 const CONNECTIONS_MIN: usize = 48;
-/// By default, the requests of the broker and those of the controller each use at most a quarter of the cgroup's memory
-/// limit.
-const MEMORY_LIMIT_DIVISOR: u64 = 4;
 
 #[cfg(test)]
 mod tests {

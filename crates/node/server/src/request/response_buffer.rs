@@ -231,6 +231,11 @@ impl ResponseBuffer {
         self.bytes.len()
     }
 
+    /// Returns the memory that the responses occupy, excluding the contents of file regions.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.bytes.len() + self.regions.len() * size_of::<PlacedRegion>()
+    }
+
     /// Returns the bytes appended since the buffer had `size` bytes.
     pub(crate) fn since(&self, size: usize) -> &[u8] {
         self.bytes.get(size..).unwrap_or_default()

@@ -29,7 +29,9 @@ pub(crate) use group::PendingGroupCall;
 pub(crate) use metadata::{Metadata, MetadataView, NodeAddress, address, to_acl_resource};
 pub(crate) use readiness::RequestedPartition;
 pub(crate) use resources::Resources;
-pub(crate) use response_estimate::{visits_many_entries, visits_many_entries_on_broker};
+pub(crate) use response_estimate::{
+    estimate_large_response, estimate_large_response_on_broker, visits_many_entries, visits_many_entries_on_broker,
+};
 pub(crate) use share_group::ShareGroup;
 pub(crate) use topic::{InternalTopicError, Topic};
 pub(crate) use transactional_id::TransactionalId;

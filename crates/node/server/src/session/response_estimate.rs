@@ -1,11 +1,13 @@
-//! Estimates the work of the requests that describe the metadata image, before their handlers run.
+//! Estimates the work and the memory of the requests that describe the cluster, before their handlers run.
 //!
-//! The estimate only selects a thread, so it ignores ACLs and filters. Its cost depends on the size of the request, never
-//! on the size of the cluster.
+//! The estimate only selects a thread and reserves memory, so it ignores ACLs and filters. Its cost depends on the size of
+//! the request, never on the size of the cluster.
 
 use klamm_metadata::{MetadataImage, ResourceType, TopicImage};
 use klamm_protocol::header::decode_request_header;
-use klamm_protocol::messages::{DescribeConfigsRequest, DescribeTopicPartitionsRequest, MetadataRequest};
+use klamm_protocol::messages::{
+    DescribeConfigsRequest, DescribeLogDirsRequest, DescribeTopicPartitionsRequest, MetadataRequest, OffsetFetchRequest,
+};
 use klamm_protocol::{ApiKey, Decoder, Message};
 
 use super::metadata::MetadataView;
@@ -20,6 +22,36 @@ pub(crate) fn visits_many_entries_on_broker(resources: &Resources, frame: &[u8])
 /// Returns whether the request in `frame` may visit too many metadata entries for a network thread. Returns `false` for a
 /// malformed request, which its handler rejects.
 pub(crate) fn visits_many_entries(metadata: &MetadataView, frame: &[u8]) -> bool {
+    estimate_large_response(metadata, frame).is_some()
+}
+
+/// Like [`estimate_large_response`], and also for the responses that list a broker's replicas, groups or transactions.
+pub(crate) fn estimate_large_response_on_broker(resources: &Resources, frame: &[u8]) -> Option<usize> {
+    match peek_api_key(frame)? {
+        ApiKey::DescribeLogDirs => {
+            // The probes between brokers name no topics, and must not wait.
+            let (request, _) = decode::<DescribeLogDirsRequest>(frame)?;
+            to_large_response_bytes(request.topics.is_none().then(|| resources.replicas_count())?)
+        }
+        ApiKey::OffsetFetch => {
+            let (request, _) = decode::<OffsetFetchRequest>(frame)?;
+            let lists_all = request.topics.is_none() || request.groups.iter().any(|group| group.topics.is_none());
+            lists_all.then_some(LISTING_BYTES)
+        }
+        ApiKey::ListGroups
+        | ApiKey::DescribeGroups
+        | ApiKey::ConsumerGroupDescribe
+        | ApiKey::ShareGroupDescribe
+        | ApiKey::StreamsGroupDescribe
+        | ApiKey::DescribeShareGroupOffsets
+        | ApiKey::ListTransactions
+        | ApiKey::DescribeTransactions => Some(LISTING_BYTES),
+        _ => estimate_large_response(&resources.metadata, frame),
+    }
+}
+
+/// Returns the approximate size in bytes of a response with many metadata entries, or `None` for any other request.
+pub(crate) fn estimate_large_response(metadata: &MetadataView, frame: &[u8]) -> Option<usize> {
     let estimate: fn(&MetadataImage, &[u8]) -> Option<usize> = match peek_api_key(frame) {
         Some(ApiKey::Metadata) => estimate_metadata,
         Some(ApiKey::DescribeTopicPartitions) => estimate_topic_partitions,
@@ -29,9 +61,13 @@ pub(crate) fn visits_many_entries(metadata: &MetadataView, frame: &[u8]) -> bool
         Some(ApiKey::DescribeClientQuotas) => |image, _| Some(image.client_quotas.len()),
         Some(ApiKey::DescribeUserScramCredentials) => |image, _| Some(image.scram.len()),
         Some(ApiKey::DescribeDelegationToken) => |image, _| Some(image.delegation_tokens.len()),
-        _ => return false,
+        _ => return None,
     };
-    estimate(&metadata.newest().image, frame).is_some_and(|entries| entries > INLINE_ENTRIES_MAX)
+    to_large_response_bytes(estimate(&metadata.newest().image, frame)?)
+}
+
+fn to_large_response_bytes(entries: usize) -> Option<usize> {
+    (entries > INLINE_ENTRIES_MAX).then(|| entries.saturating_mul(ENTRY_BYTES))
 }
 
 fn estimate_metadata(image: &MetadataImage, frame: &[u8]) -> Option<usize> {
@@ -83,6 +119,10 @@ fn decode<R: Message>(frame: &[u8]) -> Option<(R, i16)> {
     Some((R::decode(&mut decoder, version).ok()?, version))
 }
 
+/// The approximate size of an encoded entry.
+const ENTRY_BYTES: usize = 64;
+/// The assumed size of a response whose entries only a coordinator can count.
+const LISTING_BYTES: usize = 128 * 1024;
 /// The approximate number of config keys of a broker.
 const KEYS_PER_BROKER: usize = 400;
 /// The approximate number of config keys of a topic. Groups and client metrics subscriptions have fewer.
