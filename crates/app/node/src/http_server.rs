@@ -54,6 +54,7 @@ impl HttpServer {
     /// Marks the node as started and opens the console.
     pub(crate) fn mark_started(&mut self, shared: &SharedServer, broker: Option<&BrokerServer>) {
         let configs = shared.configs.clone();
+        let sockets = shared.sockets.clone();
         self.monitoring.mark_started(Readiness {
             node_id: shared.config.node_id(),
             metadata: shared.metadata.clone(),
@@ -63,6 +64,7 @@ impl HttpServer {
             fencing: broker.map(|_| shared.fencing_check()),
             impairment: broker.map(BrokerServer::impairment_check),
             disk_hang: broker.map(BrokerServer::disk_hang_check),
+            memory: Box::new(move || sockets.unready_reason()),
         });
         let Some(ConsoleServer { thread, pending, .. }) = &mut self.console else {
             return;

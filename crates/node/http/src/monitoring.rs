@@ -47,9 +47,11 @@ pub struct Readiness {
     pub impairment: Option<ImpairmentCheck>,
     /// `None` on a controller-only node.
     pub disk_hang: Option<Box<DiskHangCheck>>,
+    /// The check for connections that wait for memory without progress.
+    pub memory: ImpairmentCheck,
 }
 
-/// Returns the reason why a running broker cannot lead all its partitions, or `None` if it can. Must not block.
+/// Returns the reason why a running node cannot serve all requests, or `None` if it can. Must not block.
 pub type ImpairmentCheck = Box<dyn Fn() -> Option<&'static str> + Send + Sync>;
 
 impl Monitoring {
@@ -111,7 +113,8 @@ impl Monitoring {
         let Some(node) = self.started.get() else {
             return Some(STARTING);
         };
-        if let Some(reason) = node.unready_reason().or_else(|| self.stale_reason(node)) {
+        let reason = node.unready_reason().or_else(|| self.stale_reason(node));
+        if let Some(reason) = reason.or_else(&node.memory) {
             return Some(reason);
         }
         let fencing = node.fencing.as_ref()?;
