@@ -116,6 +116,10 @@ impl BrokerContext {
         &self.log_env.removals
     }
 
+    pub(crate) fn producer_count(&self) -> usize {
+        self.log_env.producer_count.get()
+    }
+
     pub(crate) fn tail_cache(&self) -> &Arc<TailCache> {
         &self.log_env.tail_cache
     }

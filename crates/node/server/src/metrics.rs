@@ -270,6 +270,10 @@ metrics! {
     SHARE_SESSION_EVICTIONS "kafka_server_sharesessioncache_sharesessionevictions_total"
         Some("kafka.server:type=ShareSessionCache,name=ShareSessionEvictionsPerSec"),
         "Number of share sessions evicted because their connection closed";
+    PRODUCER_IDS_MAX "klamm_producer_id_count_max" None,
+        "Number of producer IDs at which this broker assigns no new ones: klamm.producer.id.max.count";
+    PRODUCER_ID_REJECTIONS "klamm_producer_id_rejections_total" None,
+        "Number of InitProducerId requests that were rejected because this broker has too many producer IDs";
     TOPIC_CREATIONS "klamm_topic_creations" None, "Number of automatic topic creations in progress";
     TOPIC_CREATIONS_MAX "klamm_topic_creations_max" None, "Maximum number of concurrent automatic topic creations";
     BROKER_STATE "kafka_server_kafkaserver_brokerstate"

@@ -20,6 +20,7 @@ mod memory_limits;
 mod metrics;
 mod node;
 mod produce;
+mod producer_limit;
 mod quotas;
 mod read_errors;
 mod request_costs;

@@ -31,6 +31,7 @@ mod partition_dir;
 mod partition_log;
 pub mod partition_metadata;
 mod producer_append;
+mod producer_count;
 mod producer_snapshot;
 mod producer_state;
 mod read_ahead;
@@ -65,6 +66,7 @@ pub use partition_log::{
     ReadSearch, ReadStart, RebuiltSnapshot, Reconciliation, ReconciliationStep, RecoveryProgress, RemoteState,
     RetentionPlan, SegmentExport, SegmentIndexer, SegmentTotals, SnapshotSync, TimeLookup, Writeback,
 };
+pub use producer_count::ProducerCount;
 pub use producer_state::{ProducerStates, VerificationGuard};
 pub use region::{FileRegion, SegmentExtent};
 pub use removal::{LogStartReason, RemovalCounts, RemovalReason, TruncationReason};

@@ -9,6 +9,7 @@ use crate::error::{DiskContext, Result};
 use crate::file_name::{FileName, FileState};
 use crate::log_config::LogConfig;
 use crate::open_files::OpenFiles;
+use crate::producer_count::ProducerCount;
 use crate::removal::RemovalCounts;
 use crate::segment::SegmentOptions;
 use crate::tail_cache::TailCache;
@@ -23,10 +24,11 @@ pub struct LogEnv {
     pub files: Arc<OpenFiles>,
     pub removals: Arc<RemovalCounts>,
     pub tail_cache: Arc<TailCache>,
+    pub producer_count: Arc<ProducerCount>,
 }
 
 impl LogEnv {
-    /// Creates an environment with its own open files, removal counts and tail cache.
+    /// Creates an environment with its own open files, counters and tail cache.
     pub fn new(disk: Arc<dyn Disk>, clock: Arc<dyn Clock>, random: Arc<dyn Random>) -> Self {
         Self {
             disk,
@@ -35,6 +37,7 @@ impl LogEnv {
             files: Arc::default(),
             removals: Arc::default(),
             tail_cache: Arc::default(),
+            producer_count: Arc::default(),
         }
     }
 }

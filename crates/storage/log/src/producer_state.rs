@@ -5,12 +5,14 @@
 //! state.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use hashbrown::HashMap;
 use klamm_types::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
 use crate::lazy_box::initial_value;
 use crate::producer_append::ProducerAppend;
+use crate::producer_count::{CountedProducers, ProducerCount};
 use crate::producer_snapshot::ProducerEntry;
 
 /// The metadata of a recent batch, retained to detect duplicates.
@@ -83,6 +85,7 @@ pub struct ProducerStates {
     unreplicated: BTreeMap<Offset, Offset>,
     /// The log offset up to which this state is current.
     end_offset: Offset,
+    counted: CountedProducers,
 }
 
 initial_value!(ProducerStates, ProducerStates::new(Offset::ZERO));
@@ -263,6 +266,7 @@ impl ProducerStates {
             ongoing: BTreeSet::new(),
             unreplicated: BTreeMap::new(),
             end_offset,
+            counted: CountedProducers::default(),
         }
     }
 
@@ -279,6 +283,11 @@ impl ProducerStates {
 
     pub fn count(&self) -> usize {
         self.producers.len()
+    }
+
+    /// Updates this log's share of `total`.
+    pub(crate) fn report_count(&mut self, total: &Arc<ProducerCount>) {
+        self.counted.set(total, self.producers.len());
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -350,6 +359,9 @@ impl ProducerStates {
         self.producers.retain(|_, state| !state.is_expired(now, expiration_ms));
         self.verifications
             .retain(|_, v| now.ms_since(v.timestamp) < expiration_ms);
+        // A hash map keeps its capacity, so the memory of a past peak would otherwise never be released.
+        self.producers.shrink_to(2 * self.producers.len());
+        self.verifications.shrink_to(2 * self.verifications.len());
     }
 
     pub(crate) fn clear(&mut self, end_offset: Offset) {

@@ -19,6 +19,7 @@ impl Collect for ReplicaManager {
         collect_directories(&self.directories, &self.moves, samples);
         for (metric, count) in [
             (&PARTITIONS, self.table.partitions_count()),
+            (&PRODUCER_IDS, self.producer_count()),
             (&FETCHERS, self.fetchers.count()),
             (&RECONCILING, self.fetchers.reconciling_count()),
             (&MOVES, self.move_table.copies().len()),
@@ -212,6 +213,9 @@ macro_rules! metrics {
 metrics! {
     PARTITIONS "kafka_server_replicamanager_partitioncount"
         Some("kafka.server:type=ReplicaManager,name=PartitionCount"), "Number of partitions on this broker";
+    PRODUCER_IDS "kafka_server_replicamanager_produceridcount"
+        Some("kafka.server:type=ReplicaManager,name=ProducerIdCount"),
+        "Number of producer IDs, summed over the partitions on this broker";
     LEADERS "kafka_server_replicamanager_leadercount"
         Some("kafka.server:type=ReplicaManager,name=LeaderCount"), "Partitions that this broker leads";
     OFFLINE_REPLICAS "kafka_server_replicamanager_offlinereplicacount"

@@ -106,6 +106,11 @@ impl ReplicaManager {
         self.context.work.count(Count::Leaders)
     }
 
+    /// Returns the number of producer states. A producer counts once for each local replica that has its records.
+    pub fn producer_count(&self) -> usize {
+        self.context.producer_count()
+    }
+
     /// Returns the named partitions that are hosted here, in the given order.
     pub fn partitions_named<'a>(&self, names: impl IntoIterator<Item = &'a TopicPartition>) -> Vec<Arc<Partition>> {
         let find_hosted = |name: &TopicPartition| self.table.named(&name.topic, name.partition);

@@ -37,7 +37,7 @@ use crate::fetch_session::FetchSessionCache;
 use crate::internal_topics::INTERNAL_TOPICS;
 use crate::metrics;
 use crate::metrics::BrokerMetrics;
-use crate::quota::{ClientQuotaManager, StaticQuota};
+use crate::quota::{ClientQuotaManager, ProducerLimit, StaticQuota};
 use crate::request::{ConnectedClients, FailureLog};
 use crate::session::Resources;
 use crate::telemetry::{ClientTelemetry, GroupTelemetry, TelemetryQuery};
@@ -84,6 +84,8 @@ pub struct BrokerState {
     pub(crate) forwarder: Forwarder,
     pub(crate) quotas: Arc<ClientQuotaManager>,
     pub(crate) producer_ids: ProducerIds,
+    /// `None` if the number of producer IDs is unlimited.
+    pub(crate) producer_limit: Option<ProducerLimit>,
     pub(crate) quorum: QuorumHandle,
     pub(crate) lifecycle: BrokerLifecycle,
     pub(crate) authorization: Option<Authorization>,
@@ -171,6 +173,7 @@ impl Broker {
             offers_consumer_groups: protocols.iter().any(|name| name.eq_ignore_ascii_case("consumer")),
             offers_streams_groups: protocols.iter().any(|name| name.eq_ignore_ascii_case("streams")),
             producer_ids: ProducerIds::new(&io, config.node_id(), controller.clone(), lifecycle.watch()),
+            producer_limit: ProducerLimit::new(&io, &config),
             rejected_batches: FailureLog::new(Arc::default(), io.clock.clone()),
             schema_validator: SchemaValidator::new(&io, parts.registry),
             mirrors: MirrorReports::default(),

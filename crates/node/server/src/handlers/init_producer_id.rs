@@ -57,11 +57,13 @@ fn check(session: &Session<'_>, request: &InitProducerIdRequest) -> Result<Optio
             let allowed = session.check(Operation::Write, Resource::AnyTopic);
             allowed.map_err(|_| ErrorCode::CLUSTER_AUTHORIZATION_FAILED)?;
         }
-        return if has_only_id_or_epoch(request) {
-            Err(ErrorCode::INVALID_REQUEST)
-        } else {
-            Ok(None)
-        };
+        if has_only_id_or_epoch(request) {
+            return Err(ErrorCode::INVALID_REQUEST);
+        }
+        if let Some(limit) = &session.broker.producer_limit {
+            limit.check(session.broker.resources.producer_count())?;
+        }
+        return Ok(None);
     };
     let authorized = session.transactional_id(id, Operation::Write)?;
     if has_only_id_or_epoch(request) || id.is_empty() {

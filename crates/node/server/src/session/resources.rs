@@ -97,6 +97,11 @@ impl Resources {
         self.replicas.partitions_count()
     }
 
+    /// Returns the number of producer IDs, summed over the replicas on this broker.
+    pub(crate) fn producer_count(&self) -> usize {
+        self.replicas.producer_count()
+    }
+
     /// Returns the number of partitions of a coordinator's topic that this broker maps keys to.
     pub(super) fn partitions_count(&self, topic: &str, configured: i32) -> i32 {
         let newest = self.metadata.newest();

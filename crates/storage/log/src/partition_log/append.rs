@@ -359,6 +359,7 @@ impl<'log, 'a> Appender<'log, 'a> {
         self.staged.batches.push(prepared);
         for producer in &changes.producers {
             self.log.producers.update(producer, now);
+            self.log.report_producer_count();
         }
         if !changes.completed.is_empty() {
             // Write the staged batches first, because the transaction index may refer only to written batches.

@@ -407,6 +407,7 @@ impl LogLoader<'_> {
         let is_empty = |e: &DirEntry| e.name == snapshot && e.len == producer_snapshot::EMPTY_LEN;
         if log.snapshots.newest_offset() == Some(end) && self.listing.iter().any(is_empty) {
             log.producers.clear(end);
+            log.report_producer_count();
             log.snapshots.set_current_offset(end);
             return Ok(());
         }

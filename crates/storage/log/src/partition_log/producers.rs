@@ -31,6 +31,14 @@ impl PartitionLog {
         let now = self.dir.env.clock.wall();
         self.producers
             .remove_expired(now, self.config.producer_id_expiration_ms);
+        self.report_producer_count();
+    }
+
+    /// Updates the broker's count of producers. Call it after producers were added or removed.
+    pub(super) fn report_producer_count(&mut self) {
+        if let Some(producers) = self.producers.allocated_mut() {
+            producers.report_count(&self.dir.env.producer_count);
+        }
     }
 
     /// Starts verifying a transaction. Returns `None` if the transaction already has records in this partition. Pass the
@@ -105,6 +113,7 @@ impl PartitionLog {
         self.producers.restore_older_batches(&previous);
         // Markers below the high watermark are replicated, even if they were just replayed.
         self.producers.remove_completed_txns_before(self.high_watermark);
+        self.report_producer_count();
         Ok(())
     }
 }

@@ -116,6 +116,7 @@ impl PartitionLog {
         self.flush_state.record_dir_change();
         self.snapshots.set_current_offset(Offset::ZERO);
         self.producers.clear(offset);
+        self.report_producer_count();
         self.segments.record_truncation();
         self.cleaned_to = None;
         self.unloaded_batches_end = Offset::UNKNOWN;
