@@ -1,5 +1,6 @@
 //! Creates, writes and reads topics with individual requests, without the automatic behavior of a client library.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
@@ -168,6 +169,31 @@ pub(crate) fn fetch(
         }
     }
     bail!("no leader")
+}
+
+/// Reads the record keys by offset, at least up to `end`.
+pub(crate) fn read_keys(
+    leader: &mut Connection,
+    topic: &str,
+    partition: i32,
+    end: i64,
+) -> Result<BTreeMap<i64, Vec<u8>>> {
+    let mut next = 0;
+    let mut keys = BTreeMap::new();
+    while next < end {
+        let from = next;
+        let (bytes, ..) = fetch(leader, topic, partition, from)?;
+        // A response may end with a partial batch.
+        for batch in Batches::new(&bytes).map_while(Result::ok) {
+            let mut records = batch.records(&DecompressionLimits::default())?;
+            while let Some(record) = records.next_record()? {
+                keys.insert(record.offset.0, record.key.unwrap_or_default().to_vec());
+            }
+            next = batch.next_offset().0;
+        }
+        ensure!(next > from, "{topic}-{partition} has no batch at offset {from}");
+    }
+    Ok(keys)
 }
 
 /// Returns the offsets of all records in a partition. The log start offset must be 0.

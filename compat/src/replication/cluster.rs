@@ -178,11 +178,25 @@ impl ReplicatedCluster {
 
     /// Creates a topic with one partition for each list of replicas. The first replica of a list is the leader.
     pub(super) fn create_topic<const REPLICAS: usize>(&self, name: &str, replicas: &[[i32; REPLICAS]]) -> Result<()> {
+        self.create_configured_topic(name, replicas, &[])
+    }
+
+    /// Like [`Self::create_topic`], with topic configs.
+    pub(super) fn create_configured_topic(
+        &self,
+        name: &str,
+        replicas: &[impl AsRef<[i32]>],
+        configs: &[(&str, &str)],
+    ) -> Result<()> {
         let assignments: Vec<_> = (0..)
             .zip(replicas)
-            .map(|(partition, replicas)| json!({"partitionIndex": partition, "brokerIds": replicas.as_slice()}))
+            .map(|(partition, replicas)| json!({"partitionIndex": partition, "brokerIds": replicas.as_ref()}))
             .collect();
-        let topic = json!({"name": name, "numPartitions": -1, "replicationFactor": -1, "assignments": assignments, "configs": []});
+        let configs: Vec<_> = configs
+            .iter()
+            .map(|(name, value)| json!({"name": name, "value": value}))
+            .collect();
+        let topic = json!({"name": name, "numPartitions": -1, "replicationFactor": -1, "assignments": assignments, "configs": configs});
         topic::create_from_json(&mut self.running()?.connect()?, &topic, 20_000).map(drop)
     }
 

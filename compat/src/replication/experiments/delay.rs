@@ -11,8 +11,6 @@ use tempfile::TempDir;
 
 use crate::replication::namespaces::{Namespaces, TEST};
 
-/// The delay in each direction.
-const DELAY_MS: &str = "50";
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -24,7 +22,8 @@ pub(super) struct DelayedLink {
 }
 
 impl DelayedLink {
-    pub(super) fn create(network: &Namespaces, one: i32, other: i32) -> Result<Self> {
+    /// Delays the packets by `delay` in each direction.
+    pub(super) fn create(network: &Namespaces, one: i32, other: i32, delay: Duration) -> Result<Self> {
         let sockets = tempfile::tempdir()?;
         let socket = sockets.path().join("hub").display().to_string();
         let directions = [(one, other), (other, one)];
@@ -34,7 +33,8 @@ impl DelayedLink {
             sockets.path().join("hub/ctl").exists() && exists(&taps[0])
         })?;
         let plugs = format!("{socket}:tap://{}", taps[1]);
-        let filter = start("wirefilter", &["-v", &plugs, "-d", DELAY_MS], || exists(&taps[1]))?;
+        let delay_ms = delay.as_millis().to_string();
+        let filter = start("wirefilter", &["-v", &plugs, "-d", &delay_ms], || exists(&taps[1]))?;
         for ((from, _), tap) in directions.into_iter().zip(&taps) {
             network.run(TEST, &format!("ip link set {tap} netns {}", network.process(from)))?;
             network.run(from, &format!("ip link set {tap} up"))?;

@@ -1,5 +1,5 @@
-//! Starts three combined nodes and injects one fault at a time. Each node has a host name, a network namespace, a data
-//! disk and a metadata disk.
+//! Starts combined nodes and injects one fault at a time. Each node has a host name, a network namespace, a data disk and
+//! a metadata disk.
 
 use std::path::Path;
 use std::thread;
@@ -24,6 +24,8 @@ pub(super) const CONTROLLER_PORT: u16 = 9093;
 pub(super) const TOPIC: &str = "experiment";
 pub(super) const REPLICAS: [[i32; 3]; 3] = [[1, 2, 3], [2, 3, 1], [3, 1, 2]];
 const FLAP_INTERVAL: Duration = Duration::from_secs(3);
+/// The delay of a slow network in each direction.
+const SLOW_NETWORK_DELAY: Duration = Duration::from_millis(50);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The timeout for a full ISR after a fault. It is long because a node that fails repeatedly is readmitted with a backoff.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(600);
@@ -38,7 +40,7 @@ const DEFAULT_SETTINGS: [(&str, &str); 4] = [
 pub(super) struct Injector {
     pub(super) cluster: ReplicatedCluster,
     name_server: NameServer,
-    network: Namespaces,
+    pub(super) network: Namespaces,
     fault_count: u32,
 }
 
@@ -51,10 +53,24 @@ struct ActiveFault {
 }
 
 impl Injector {
-    /// Starts the cluster and creates [`TOPIC`]. The process must be in the sandbox.
+    /// Starts three nodes and creates [`TOPIC`]. The process must be in the sandbox.
     pub(super) fn start(
         directory: &Path,
         implementations: [Implementation; 3],
+        extra: &[(&str, &str)],
+    ) -> Result<Self> {
+        let mut injector = Self::start_nodes(directory, &implementations, &[], extra)?;
+        injector.cluster.create_topic(TOPIC, &REPLICAS)?;
+        injector.cluster.wait_for_full_isr()?;
+        injector.cluster.elect_preferred()?;
+        Ok(injector)
+    }
+
+    /// Starts up to three nodes without a topic. `launcher` is a command line prefix that runs in each node's mount namespace.
+    pub(super) fn start_nodes(
+        directory: &Path,
+        implementations: &[Implementation],
+        launcher: &[&str],
         extra: &[(&str, &str)],
     ) -> Result<Self> {
         let network = Namespaces::create(NODES)?;
@@ -63,20 +79,17 @@ impl Injector {
             let role = Role::Combined {
                 controller_port: CONTROLLER_PORT,
             };
-            let launcher = network.launcher(id);
-            Member::new(implementation, role, id, BROKER_PORT, directory)
+            let enter_network = network.launcher(id);
+            let enter_network = enter_network.each_ref().map(String::as_str);
+            Member::new(*implementation, role, id, BROKER_PORT, directory)
                 .on_host(address(id))
                 .with_host_name(host_name(id))
-                .with_launcher(&[launcher.each_ref().map(String::as_str), EXIT_WITH_PARENT].concat())
+                .with_launcher(&[launcher, &enter_network, &EXIT_WITH_PARENT].concat())
                 .on_machine_with_two_disks()
         });
-        let mut cluster =
-            ReplicatedCluster::start(nodes.collect::<Result<_>>()?, &[&DEFAULT_SETTINGS, extra].concat())?;
+        let cluster = ReplicatedCluster::start(nodes.collect::<Result<_>>()?, &[&DEFAULT_SETTINGS, extra].concat())?;
         // The test wrote the properties files without syncing them.
         cluster.nodes.iter().try_for_each(Member::sync_disk)?;
-        cluster.create_topic(TOPIC, &REPLICAS)?;
-        cluster.wait_for_full_isr()?;
-        cluster.elect_preferred()?;
         Ok(Self {
             cluster,
             name_server,
@@ -156,7 +169,8 @@ impl Injector {
             Fault::SaturatedCpu => saturation::saturate_cpus(&mut active.load)?,
             Fault::SaturatedDisk => saturation::saturate_disks(&mut active.load, node)?,
             Fault::SlowNetwork => {
-                let links = (1..=NODES).map(|id| DelayedLink::create(&self.network, id, next_node(id)));
+                let links =
+                    (1..=NODES).map(|id| DelayedLink::create(&self.network, id, next_node(id), SLOW_NETWORK_DELAY));
                 active.delayed_links = links.collect::<Result<_>>()?;
             }
             // The other faults consist of firewall rules only.

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
 use klamm_builders::{batches, requests};
-use klamm_records::{Batches, DecompressionLimits};
 use klamm_testkit::{Connection, ConnectionOptions, wait_while};
 use klamm_types::Timestamp;
 
@@ -106,7 +105,8 @@ impl Probe {
             let mut keys = BTreeMap::new();
             let end = cluster.high_watermark(TOPIC, partition.into())?;
             cluster.wait_for("the records of the probe", |cluster| {
-                keys = read_keys(cluster, partition, end)?;
+                let mut leader = cluster.leader(TOPIC, partition.into())?.connect()?;
+                keys = topic::read_keys(&mut leader, TOPIC, partition, end)?;
                 Ok(true)
             })?;
             for write in self.received.iter().filter(|write| write.partition == partition) {
@@ -143,27 +143,6 @@ fn write(idle: &mut Option<Connection>, broker: i32, partition: i32, key: &str) 
         .and_then(|topic| topic.partition_responses.first());
     let result = result.context("no partition in the response")?;
     Ok((result.error_code == 0).then_some(result.base_offset))
-}
-
-/// Reads the record keys by offset, at least up to `end`.
-fn read_keys(cluster: &ReplicatedCluster, partition: i32, end: i64) -> Result<BTreeMap<i64, Vec<u8>>> {
-    let mut connection = cluster.leader(TOPIC, partition.into())?.connect()?;
-    let mut next = 0;
-    let mut keys = BTreeMap::new();
-    while next < end {
-        let from = next;
-        let (bytes, ..) = topic::fetch(&mut connection, TOPIC, partition, from)?;
-        // A response may end with a partial batch.
-        for batch in Batches::new(&bytes).map_while(Result::ok) {
-            let mut records = batch.records(&DecompressionLimits::default())?;
-            while let Some(record) = records.next_record()? {
-                keys.insert(record.offset.0, record.key.unwrap_or_default().to_vec());
-            }
-            next = batch.next_offset().0;
-        }
-        ensure!(next > from, "{TOPIC}-{partition} has no batch at offset {from}");
-    }
-    Ok(keys)
 }
 
 /// Returns the sum of the gaps above [`GAP_MAX`] between zero, `times` and `end`, or the longest gap if none is that long.
