@@ -25,6 +25,10 @@ const (
 func main() {
 	log.SetFlags(0)
 	sarama.Logger = log.New(io.Discard, "", 0)
+	if os.Args[1] == "line-producer" {
+		produceLines(os.Args[2])
+		return
+	}
 	broker, name := os.Args[1], os.Args[2]
 	if len(os.Args) > 3 && os.Args[3] == "secured" {
 		secured(broker, name)

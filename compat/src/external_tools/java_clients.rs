@@ -13,7 +13,7 @@ use crate::layout;
 use crate::program::Program;
 
 const NAME: &str = "java-client";
-const SOURCES: [&str; 13] = [
+const SOURCES: [&str; 14] = [
     "CertificateMatrix.java",
     "Clients.java",
     "Copy.java",
@@ -21,6 +21,7 @@ const SOURCES: [&str; 13] = [
     "History.java",
     "HistoryConsumers.java",
     "HistoryProducers.java",
+    "LineProducer.java",
     "MatrixCase.java",
     "Shares.java",
     "Streams.java",
