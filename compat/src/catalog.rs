@@ -99,6 +99,7 @@ const ALL_RELEASES: &[Release] = &[
 const SAMPLED_RELEASES: &[Release] = &[(3, 9), (4, 1), (4, 3), (4, 4)];
 
 const MIRRORING_TOOLS: &[Tool] = &[ApacheKafka, ConfluentKafka, FranzGo];
+const HICCUP_TOOLS: &[Tool] = &[JavaClients, ConfluentKafka, Sarama, Tool::KafkaGo, Tool::Wirefilter];
 
 pub(crate) const CASES: &[Case] = &[
     scenario("kcat", &[Kcat]),
@@ -256,6 +257,8 @@ pub(crate) const CASES: &[Case] = &[
         &[Tool::Nftables, Tool::Wirefilter],
         experiments::slow_network,
     ),
+    both("hiccups", HICCUP_TOOLS, experiments::hiccups),
+    klamm("bulk-load", &[Tool::Nftables], experiments::bulk_load),
     klamm("rolling-swap", &[ApacheKafka, FranzGo], replication::combined).with_releases(ALL_RELEASES),
     klamm(
         "rolling-tiered-swap",

@@ -40,6 +40,8 @@ pub(crate) enum Tool {
     FranzGo,
     /// Go's sarama, from the module proxy.
     Sarama,
+    /// Segment's kafka-go, from the Go module proxy.
+    KafkaGo,
     /// JavaScript's kafkajs, from npm.
     Kafkajs,
     /// Debian's Chromium, with Playwright and axe-core from npm.
@@ -75,6 +77,7 @@ impl Tool {
             Self::ConfluentKafka => confluent_kafka::install(),
             Self::FranzGo => go_clients::install("franz-go"),
             Self::Sarama => go_clients::install("sarama"),
+            Self::KafkaGo => go_clients::install("kafka-go"),
             Self::Kafkajs => kafkajs::install(),
             Self::Chromium => chromium::install(),
             // Older Debian releases ship both programs in one package.

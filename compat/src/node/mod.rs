@@ -27,7 +27,7 @@ pub(crate) use security::Security;
 
 const CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 pub(crate) enum Implementation {
     Kafka,
     Klamm,

@@ -351,6 +351,16 @@ impl ReplicatedCluster {
         Ok(leader.context("no leader ID")?.try_into()?)
     }
 
+    /// Waits until there is an active controller, and returns its ID.
+    pub(super) fn wait_for_controller(&mut self) -> Result<i32> {
+        let mut controller = 0;
+        self.wait_for("an active controller", |cluster| {
+            controller = cluster.controller()?;
+            Ok(controller > 0)
+        })?;
+        Ok(controller)
+    }
+
     /// Returns the ID of the group's coordinator.
     pub(super) fn group_coordinator(&self, group: &str) -> Result<i32> {
         let request = json!({"keyType": 0, "coordinatorKeys": [group]});

@@ -103,7 +103,14 @@ const SERIAL: &[Case] = &[
 ];
 
 /// The fault experiments, which take too long, and the case that builds the previous release.
-const RELEASE_ONLY: [&str; 4] = ["gray-failures", "history-", "false-alarms-", "rolling-upgrade"];
+const RELEASE_ONLY: [&str; 6] = [
+    "gray-failures",
+    "history-",
+    "false-alarms-",
+    "hiccups",
+    "bulk-load",
+    "rolling-upgrade",
+];
 /// The number of consecutive commits that together run the group `Remaining`.
 const REMAINING_TURNS: usize = 17;
 
@@ -135,6 +142,8 @@ const VERSION_INDEPENDENT: &[&str] = &[
     "false-alarms-cpu",
     "false-alarms-disk",
     "false-alarms-network",
+    "hiccups",
+    "bulk-load",
 ];
 
 /// The implementation that the nodes of a case run.

@@ -100,11 +100,7 @@ impl Injector {
 
     /// Returns the active controller if the fault is defined for it, and otherwise the two other nodes.
     pub(super) fn default_target(&mut self, fault: Fault) -> Result<Target> {
-        let mut controller = 0;
-        self.cluster.wait_for("an active controller", |cluster| {
-            controller = cluster.controller()?;
-            Ok(controller > 0)
-        })?;
+        let controller = self.cluster.wait_for_controller()?;
         let victim = if fault.targets_controller() {
             controller
         } else {
@@ -210,4 +206,13 @@ impl Injector {
 
 pub(super) fn next_node(id: i32) -> i32 {
     id % NODES + 1
+}
+
+/// Returns [`REPLICAS`] without the nodes that the cluster lacks.
+pub(super) fn preferred_replicas(cluster: &ReplicatedCluster) -> Vec<Vec<i32>> {
+    let exists = |id: &i32| cluster.nodes.iter().any(|node| node.id == *id);
+    let partitions = REPLICAS.iter();
+    partitions
+        .map(|ids| ids.iter().copied().filter(exists).collect())
+        .collect()
 }

@@ -1,10 +1,12 @@
-//! Fault experiments on three combined nodes with default timeouts: write outages, histories and false alarms.
+//! Fault experiments on combined nodes with default timeouts: write outages, histories, false alarms and hiccups.
 //!
 //! All experiments use one [`injector`]. Each runs in a new process inside a [`sandbox`], and needs root and loop devices.
 
+mod bulk_load;
 mod delay;
 mod false_alarms;
 mod fault;
+mod hiccups;
 mod history;
 mod injector;
 mod name_server;
@@ -21,6 +23,7 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::ValueEnum;
 
 use self::fault::Fault;
+pub(crate) use self::hiccups::check as hiccups;
 use crate::Options;
 use crate::case::CaseContext;
 use crate::external_tools::Tool;
@@ -28,7 +31,7 @@ use crate::node::Implementation::{self, Kafka, Klamm};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ExperimentOptions {
-    /// The duration of each history and false-alarm case [default: 120, or 30 with --short]
+    /// The duration of each history and false-alarm case, and of `bulk-load` [default: 120, or 30 with --short]
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=14_400))]
     duration: Option<u64>,
     /// The seed of a history's faults and operations
@@ -37,6 +40,9 @@ pub(crate) struct ExperimentOptions {
     /// The faults that `gray-failures`, `history-klamm` and `history-mixed` inject
     #[arg(long, value_delimiter = ',', value_name = "FAULTS")]
     faults: Vec<Fault>,
+    /// Run only the cells of `hiccups` whose name contains one of these strings
+    #[arg(long, value_delimiter = ',', value_name = "FILTERS")]
+    cells: Vec<String>,
     /// Only print the seconds without writes during this fault, for the implementation that --against names
     #[arg(long, value_name = "FAULT", hide_possible_values = true)]
     measure_outage: Option<Fault>,
@@ -47,6 +53,10 @@ pub(crate) struct ExperimentOptions {
     experiment_fault: Option<Fault>,
     #[arg(long, hide = true)]
     experiment_directory: Option<PathBuf>,
+    #[arg(long, hide = true)]
+    experiment_against: Option<Implementation>,
+    #[arg(long, hide = true, value_delimiter = ',')]
+    experiment_cells: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -57,6 +67,8 @@ enum Experiment {
     MixedHistory,
     LossyHistory,
     FalseAlarms,
+    Hiccups,
+    BulkLoad,
 }
 
 /// Runs each fault on a new cluster, because the response to a fault backs off after earlier faults.
@@ -96,6 +108,10 @@ pub(crate) fn slow_network(context: &CaseContext<'_>) -> Result<()> {
     spawn(Experiment::FalseAlarms, Some(Fault::SlowNetwork), context.directory)
 }
 
+pub(crate) fn bulk_load(context: &CaseContext<'_>) -> Result<()> {
+    spawn(Experiment::BulkLoad, None, context.directory)
+}
+
 /// Runs the single experiment that the options request. Returns `None` if they request none.
 pub(crate) fn run_requested(options: &Options) -> Option<Result<()>> {
     match options.experiments.experiment {
@@ -119,12 +135,17 @@ fn measure_outage(fault: Fault, options: &Options) -> Result<()> {
 }
 
 fn spawn(experiment: Experiment, fault: Option<Fault>, directory: &Path) -> Result<()> {
+    let fault = fault.map(|fault| format!("--experiment-fault={fault}"));
+    spawn_with(experiment, fault.into_iter().collect(), directory)
+}
+
+/// Runs an experiment in a sandbox, with `arguments` in addition to those of this process.
+fn spawn_with(experiment: Experiment, mut arguments: Vec<String>, directory: &Path) -> Result<()> {
     std::fs::create_dir_all(directory)?;
-    let mut arguments = vec![
+    arguments.extend([
         format!("--experiment={}", value_name(&experiment)),
         format!("--experiment-directory={}", directory.display()),
-    ];
-    arguments.extend(fault.map(|fault| format!("--experiment-fault={fault}")));
+    ]);
     arguments.extend(std::env::args().skip(1));
     sandbox::run(&arguments).with_context(|| format!("the experiment in {}", directory.display()))
 }
@@ -150,6 +171,11 @@ fn run_in_sandbox(experiment: Experiment, options: &Options) -> Result<()> {
         Experiment::MixedHistory => history::check(directory, Kafka, &schedule),
         Experiment::LossyHistory => history::check_loss_is_detected(directory, own.seed),
         Experiment::FalseAlarms => false_alarms::check(directory, fault?, duration),
+        Experiment::Hiccups => {
+            let implementation = own.experiment_against.context("--experiment-against is missing")?;
+            hiccups::run_cells(directory, implementation, &own.experiment_cells, options.record)
+        }
+        Experiment::BulkLoad => bulk_load::check(directory, duration),
     }
 }
 

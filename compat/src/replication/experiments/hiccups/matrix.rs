@@ -1,0 +1,148 @@
+//! The cells of the hiccup matrix, and the reactions that each fault permits.
+
+use std::fmt;
+use std::time::Duration;
+
+use self::Disks::{AllData, VictimData, VictimDataAndMetadata};
+use self::Hiccup::{DistantReplica, Freeze, FreezeAndKill, LongPause, SaturatedDisk, ShortPauses, StalledProducers};
+use self::Layout::{OneNode, ThreeNodes};
+
+/// All cells. A cell that restarts a node comes last, because the cells of a layout can share a cluster.
+pub(super) const CELLS: [Cell; 17] = [
+    Cell::new(OneNode, Freeze(VictimData, SHORT_FREEZE)),
+    Cell::new(OneNode, Freeze(VictimData, LONG_FREEZE)),
+    Cell::new(OneNode, Freeze(VictimDataAndMetadata, SHORT_FREEZE)),
+    Cell::new(OneNode, SaturatedDisk),
+    Cell::new(OneNode, ShortPauses),
+    Cell::new(OneNode, LongPause),
+    Cell::new(OneNode, StalledProducers),
+    Cell::new(ThreeNodes, Freeze(VictimData, SHORT_FREEZE)),
+    Cell::new(ThreeNodes, Freeze(VictimData, LONG_FREEZE)),
+    Cell::new(ThreeNodes, Freeze(AllData, SHORT_FREEZE)),
+    Cell::new(ThreeNodes, Freeze(AllData, LONG_FREEZE)),
+    Cell::new(ThreeNodes, SaturatedDisk),
+    Cell::new(ThreeNodes, ShortPauses),
+    Cell::new(ThreeNodes, LongPause),
+    Cell::new(ThreeNodes, StalledProducers),
+    Cell::new(ThreeNodes, DistantReplica),
+    Cell::new(ThreeNodes, FreezeAndKill),
+];
+
+/// The cells of a run with `--short`.
+pub(super) const SHORT_CELLS: [Cell; 4] = [
+    Cell::new(OneNode, Freeze(VictimDataAndMetadata, SHORT_FREEZE)),
+    Cell::new(OneNode, ShortPauses),
+    Cell::new(ThreeNodes, LongPause),
+    Cell::new(ThreeNodes, FreezeAndKill),
+];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Cell {
+    pub(super) layout: Layout,
+    pub(super) hiccup: Hiccup,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Layout {
+    OneNode,
+    ThreeNodes,
+}
+
+/// A temporary fault. Its victim is the leader of a partition and, among three nodes, not the active controller.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Hiccup {
+    /// Writes to these disks block for this time.
+    Freeze(Disks, Duration),
+    /// Writes to all data disks block for 12 s, and the victim is killed when they resume.
+    FreezeAndKill,
+    /// Other writers saturate the victim's disks.
+    SaturatedDisk,
+    /// The victim is repeatedly stopped for 0.7 s while it handles bulk load.
+    ShortPauses,
+    /// The victim is stopped for 5 s.
+    LongPause,
+    /// A round trip between the victim and the other nodes takes 300 ms.
+    DistantReplica,
+    /// The nodes have a memory limit, and many connections to the victim stall in the middle of a large request.
+    StalledProducers,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Disks {
+    VictimData,
+    /// Both disks of the victim, as in a snapshot of its whole machine.
+    VictimDataAndMetadata,
+    AllData,
+}
+
+/// The largest change of the partitions that a fault justifies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Reaction {
+    /// All leaders and ISRs stay, because no other replica would do better.
+    Wait,
+    /// The victim may leave ISRs as a follower. A leader change would cost more records than the fault does.
+    ShrinkIsr,
+    /// The victim may also be replaced as a leader.
+    ReplaceLeader,
+}
+
+impl Cell {
+    const fn new(layout: Layout, hiccup: Hiccup) -> Self {
+        Self { layout, hiccup }
+    }
+
+    pub(super) fn permitted_reaction(self) -> Reaction {
+        match (self.layout, self.hiccup) {
+            (OneNode, _) | (_, Freeze(AllData, _) | DistantReplica | StalledProducers) => Reaction::Wait,
+            (_, Freeze(_, SHORT_FREEZE) | SaturatedDisk | ShortPauses) => Reaction::ShrinkIsr,
+            (_, Freeze(..) | FreezeAndKill | LongPause) => Reaction::ReplaceLeader,
+        }
+    }
+}
+
+impl Layout {
+    pub(super) fn node_count(self) -> usize {
+        match self {
+            OneNode => 1,
+            ThreeNodes => 3,
+        }
+    }
+
+    /// Returns the values of `min.insync.replicas`. Each has its own topic.
+    pub(super) fn min_insync_replicas(self) -> &'static [u8] {
+        match self {
+            OneNode => &[1],
+            ThreeNodes => &[1, 2],
+        }
+    }
+}
+
+impl Hiccup {
+    /// Returns whether every partition must accept writes while the fault lasts.
+    pub(super) fn requires_progress(self) -> bool {
+        matches!(self, DistantReplica | StalledProducers)
+    }
+}
+
+impl fmt::Display for Cell {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self.layout {
+            OneNode => "one-node.",
+            ThreeNodes => "three-nodes.",
+        })?;
+        match self.hiccup {
+            Freeze(VictimData, length) => write!(f, "freeze-data-disk-{length:?}"),
+            Freeze(VictimDataAndMetadata, length) => write!(f, "freeze-both-disks-{length:?}"),
+            Freeze(AllData, length) => write!(f, "freeze-all-data-disks-{length:?}"),
+            FreezeAndKill => f.write_str("freeze-and-kill"),
+            SaturatedDisk => f.write_str("saturated-disk"),
+            ShortPauses => f.write_str("short-pauses"),
+            LongPause => f.write_str("long-pause"),
+            DistantReplica => f.write_str("distant-replica"),
+            StalledProducers => f.write_str("stalled-producers"),
+        }
+    }
+}
+
+const SHORT_FREEZE: Duration = Duration::from_secs(2);
+const LONG_FREEZE: Duration = Duration::from_secs(8);

@@ -1,0 +1,205 @@
+//! Short faults under the load of real clients: a hiccup may cost time, but no record that Apache Kafka keeps.
+//!
+//! Each cell of the [`matrix`] injects one fault while all [`producers`] write, reads the topics back, and checks the
+//! [`outcome`]. Kafka's outcomes are [`recorded`], so a run against Klamm needs no JVM broker.
+//!
+//! Kafka's cells share a cluster per layout. Klamm's reaction to a fault depends on earlier faults, so each of its cells gets a
+//! new cluster.
+
+mod injection;
+mod matrix;
+mod memory_limit;
+mod outcome;
+mod partition_changes;
+mod producers;
+mod recorded;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::{fs, thread};
+
+use anyhow::{Context, Result, ensure};
+use klamm_builders::batches;
+use klamm_types::Timestamp;
+
+use self::injection::Injection;
+use self::matrix::{CELLS, Cell, Hiccup, Layout, SHORT_CELLS};
+use self::outcome::Outcome;
+use self::producers::{Delivery, Producers, Record};
+use super::injector::{Injector, preferred_replicas};
+use super::{Experiment, bulk_load, spawn_with, value_name};
+use crate::case::CaseContext;
+use crate::node::Implementation::{self, Kafka, Klamm};
+use crate::replication::cluster::ReplicatedCluster;
+use crate::topic;
+
+/// The time with steady load before and after the fault.
+const LOAD_BEFORE: Duration = Duration::from_secs(2);
+const LOAD_AFTER: Duration = Duration::from_secs(3);
+/// The time after which a missing record counts as lost, if no other record has arrived in the meantime.
+const SETTLE_TIME: Duration = Duration::from_secs(3);
+
+/// Runs the selected cells, each group in its own sandbox.
+pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
+    let options = context.options;
+    let implementation = context.implementation;
+    ensure!(
+        !options.record || implementation == Kafka,
+        "record this case with --against kafka"
+    );
+    let cells = select(
+        context.short_or_full(&SHORT_CELLS[..], &CELLS),
+        &options.experiments.cells,
+    )?;
+    let mut failed = Vec::new();
+    for group in cells.chunk_by(|first, second| implementation == Kafka && first.layout == second.layout) {
+        let names: Vec<String> = group.iter().map(Cell::to_string).collect();
+        let directory = context.directory.join(&names[0]);
+        let arguments = vec![
+            format!("--experiment-against={}", value_name(&implementation)),
+            format!("--experiment-cells={}", names.join(",")),
+        ];
+        match spawn_with(Experiment::Hiccups, arguments, &directory) {
+            Ok(()) if options.keep => {}
+            Ok(()) => fs::remove_dir_all(&directory)?,
+            Err(e) => failed.push(format!("{e:#}")),
+        }
+    }
+    ensure!(failed.is_empty(), "{}", failed.join("\n"));
+    Ok(())
+}
+
+/// Runs the named cells, which must have the same layout, on one cluster. The process must be in the sandbox.
+pub(super) fn run_cells(
+    directory: &Path,
+    implementation: Implementation,
+    names: &[String],
+    is_recording: bool,
+) -> Result<()> {
+    let cells = select(&CELLS, names)?;
+    let has_limit = implementation == Klamm && cells.iter().any(|cell| cell.hiccup == Hiccup::StalledProducers);
+    let launcher: &[&str] = if has_limit { &memory_limit::LAUNCHER } else { &[] };
+    let implementations = vec![implementation; cells[0].layout.node_count()];
+    let mut properties = bulk_load::PROPERTIES.to_vec();
+    if cells[0].layout == Layout::OneNode {
+        properties.push(("min.insync.replicas", "1"));
+    }
+    let mut injector = Injector::start_nodes(directory, &implementations, launcher, &properties)?;
+    let mut violations = Vec::new();
+    for cell in cells {
+        let start = Instant::now();
+        let outcome = run_cell(&mut injector, cell, directory).with_context(|| cell.to_string())?;
+        fs::write(directory.join(format!("{cell}.txt")), outcome.details())?;
+        let summary = outcome.summary();
+        println!(
+            "  {cell} ({:.0?}, {} records, longest wait {:.1?}): {summary}",
+            start.elapsed(),
+            outcome.records.len(),
+            outcome.wait_max()
+        );
+        if is_recording {
+            recorded::write(cell, &summary)?;
+        }
+        let broken = outcome.violations(&recorded::read(cell)?);
+        violations.extend(broken.iter().map(|violation| format!("    {cell}: {violation}")));
+    }
+    ensure!(violations.is_empty(), "{}", violations.join("\n"));
+    Ok(())
+}
+
+/// Returns the cells whose name contains one of the filters, or all of them if there is no filter.
+fn select(cells: &[Cell], filters: &[String]) -> Result<Vec<Cell>> {
+    let names: Vec<String> = cells.iter().map(Cell::to_string).collect();
+    for filter in filters {
+        let is_known = names.iter().any(|name| name.contains(filter));
+        ensure!(
+            is_known,
+            "no cell matches `{filter}`; the cells are {}",
+            names.join(", ")
+        );
+    }
+    let is_selected =
+        |cell: &Cell| filters.is_empty() || filters.iter().any(|filter| cell.to_string().contains(filter));
+    Ok(cells.iter().copied().filter(is_selected).collect())
+}
+
+fn run_cell(injector: &mut Injector, cell: Cell, directory: &Path) -> Result<Outcome> {
+    let partitions = create_topics(&injector.cluster, cell)?;
+    let injection = Injection::prepare(injector, cell.hiccup)?;
+    let victim = injection.victim;
+    injector.cluster.wait_for_full_isr()?;
+    injector.cluster.elect_preferred()?;
+    for (name, partition) in &partitions {
+        // A client with `acks=0` cannot report that a leader is not serving yet.
+        injector.cluster.high_watermark(name, (*partition).into())?;
+    }
+    let metadata_start = partition_changes::end_offset(&mut injector.cluster)?;
+    let mut producers = Producers::start(directory, &injector.cluster.bootstrap().join(","), &partitions)?;
+    thread::sleep(LOAD_BEFORE);
+    let incident = injection.run(injector)?;
+    thread::sleep(LOAD_AFTER);
+    let records = producers.finish()?;
+    let copies = count_settled_copies(&mut injector.cluster, &partitions, &records)?;
+    Ok(Outcome {
+        cell,
+        victim,
+        incident,
+        changes: partition_changes::read(&mut injector.cluster, metadata_start)?,
+        records,
+        copies,
+    })
+}
+
+/// Creates a topic `CELL.min-isr-N` for each minimum of the layout, and returns their partitions.
+fn create_topics(cluster: &ReplicatedCluster, cell: Cell) -> Result<Vec<(String, i32)>> {
+    let replicas = preferred_replicas(cluster);
+    let mut partitions = Vec::new();
+    for minimum in cell.layout.min_insync_replicas() {
+        let topic = format!("{cell}.min-isr-{minimum}");
+        cluster.create_configured_topic(&topic, &replicas, &[("min.insync.replicas", &minimum.to_string())])?;
+        partitions.extend((0..).take(replicas.len()).map(|partition| (topic.clone(), partition)));
+    }
+    Ok(partitions)
+}
+
+/// Counts the copies again while missing records still arrive, because `acks=0` requests can wait in a broker's sockets.
+fn count_settled_copies(
+    cluster: &mut ReplicatedCluster,
+    partitions: &[(String, i32)],
+    records: &[Record],
+) -> Result<BTreeMap<String, usize>> {
+    let mut previous = None;
+    loop {
+        let copies = count_copies(cluster, partitions)?;
+        let is_missing = |record: &&Record| {
+            matches!(record.delivery, Delivery::Acknowledged(_)) && !copies.contains_key(&record.key)
+        };
+        let missing = records.iter().filter(is_missing).count();
+        if missing == 0 || previous == Some(missing) {
+            return Ok(copies);
+        }
+        previous = Some(missing);
+        thread::sleep(SETTLE_TIME);
+    }
+}
+
+/// Returns the number of stored records by key.
+fn count_copies(cluster: &mut ReplicatedCluster, partitions: &[(String, i32)]) -> Result<BTreeMap<String, usize>> {
+    let mut copies = BTreeMap::new();
+    for (name, partition) in partitions {
+        let mut keys = BTreeMap::new();
+        cluster.wait_for(&format!("the records of {name}-{partition}"), |cluster| {
+            let mut leader = cluster.leader(name, (*partition).into())?.connect()?;
+            // Once this `acks=all` write is acknowledged, all earlier records are below the high watermark.
+            let last = batches::keyless(Timestamp(UNIX_EPOCH.elapsed()?.as_millis().try_into()?), b"end");
+            let (end, _) = topic::produce(&mut leader, name, *partition, last)?;
+            keys = topic::read_keys(&mut leader, name, *partition, end)?;
+            Ok(true)
+        })?;
+        for key in keys.into_values() {
+            *copies.entry(String::from_utf8(key)?).or_default() += 1;
+        }
+    }
+    Ok(copies)
+}
