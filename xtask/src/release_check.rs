@@ -17,10 +17,11 @@ use crate::{command, compat, dist, fuzz, kubernetes_check, lock, package_tests, 
 /// the first seed.
 const SEED_MAX: u64 = 1_000_000_000_000;
 /// The compatibility cases that run for a long time, each with its duration in seconds.
-const SOAK_CASES: [(&str, &str); 3] = [
+const SOAK_CASES: [(&str, &str); 4] = [
     ("history-klamm", "5400"),
     ("history-mixed", "1800"),
     ("false-alarms", "1200"),
+    ("bulk-load", "1200"),
 ];
 /// The modules of the process tests that use `klamm_testkit::latency_limit`.
 const LATENCY_TESTS: [&str; 2] = ["robustness::misbehaving_clients", "documentation::securing"];
