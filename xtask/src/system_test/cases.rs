@@ -90,6 +90,7 @@ const SERIAL: &[Case] = &[
     (DAMAGE, DEFAULT, Safety),
     ("kills", DEFAULT, Safety),
     ("hung-disk", DEFAULT, Safety),
+    ("hiccups", DEFAULT, Safety),
     ("power-loss", DEFAULT, Safety),
     ("network-faults", DEFAULT, Safety),
     ("disk-faults", DEFAULT, Safety),
@@ -103,11 +104,10 @@ const SERIAL: &[Case] = &[
 ];
 
 /// The fault experiments, which take too long, and the case that builds the previous release.
-const RELEASE_ONLY: [&str; 6] = [
+const RELEASE_ONLY: [&str; 5] = [
     "gray-failures",
     "history-",
     "false-alarms-",
-    "hiccups",
     "bulk-load",
     "rolling-upgrade",
 ];
