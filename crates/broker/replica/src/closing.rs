@@ -78,6 +78,7 @@ impl LogCloser {
     fn close_batch(&self, directory: Uuid, partitions: &[Arc<Partition>]) {
         let mut started: Vec<(&Arc<Partition>, ClosePlan)> = Vec::new();
         for partition in partitions {
+            partition.stop_writes();
             match partition.with_log(PartitionLog::start_close) {
                 Some(Ok(plan)) => started.push((partition, plan)),
                 Some(Err(e)) => {

@@ -1,6 +1,7 @@
 //! Tests a broker with two log directories and real threads while calls to one disk do not return.
 
 mod failover;
+mod ownership;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -26,7 +27,7 @@ use parking_lot::{Condvar, Mutex};
 
 use crate::fixture::{self, NODE, WriteNow, directory, directory_id, topic_config_record, topic_id};
 
-/// A simulated disk that can block `open` or `sync_dir`.
+/// A simulated disk that can block `open`, `rename` or `sync_dir`.
 #[derive(Debug)]
 struct HangingDisk {
     inner: SimDisk,
@@ -87,6 +88,7 @@ impl Disk for HangingDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.block_if_hung(DiskOp::Rename, to);
         self.inner.rename(from, to)
     }
 

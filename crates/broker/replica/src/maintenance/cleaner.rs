@@ -338,7 +338,7 @@ impl Cleaner {
                     self.clean_time_s.store(took.as_secs(), Ordering::Relaxed);
                     self.map_used_percent
                         .store(cleaning.map_used_percent(), Ordering::Relaxed);
-                    self.finish_round(&partition, &cleaning, &cleanable, offset).await;
+                    self.finish_round(&partition, cleaning, &cleanable, offset).await;
                     return offset > cleanable.first_dirty;
                 }
                 Ok(ChunkResult::Aborted) => break,
@@ -396,18 +396,19 @@ impl Cleaner {
 
     async fn finish_round(
         self: &Arc<Self>,
-        partition: &Partition,
-        cleaning: &CleaningRound,
+        partition: &Arc<Partition>,
+        cleaning: CleaningRound,
         from: &CleanableRange,
         to: Offset,
     ) {
-        partition.with_log(|log| log.finish_cleaning(cleaning, to));
         let cleaner = self.clone();
-        self.context
-            .io
-            .disk_threads
-            .run(move || cleaner.checkpointer.checkpoint_cleaned())
-            .await;
+        let cleaned = partition.clone();
+        let finish = move || {
+            cleaned.with_log(|log| log.finish_cleaning(&cleaning, to));
+            cleaner.checkpointer.checkpoint_cleaned();
+            cleaning
+        };
+        let cleaning = self.context.io.disk_threads.run(finish).await;
         let (read, kept) = cleaning.bytes_read_and_retained;
         self.read_bytes.fetch_add(read, Ordering::Relaxed);
         self.kept_bytes.fetch_add(kept, Ordering::Relaxed);

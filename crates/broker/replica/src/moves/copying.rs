@@ -208,6 +208,12 @@ impl DirectoryMoves {
             self.flusher.flush(copy);
         }
         let was_replaced = replica.relocate_to(copy, &moving.replaced);
+        // A failure of the source directory has skipped the replica during the attempt.
+        let current = self.directories.get(replica.directory_id());
+        let failed = current.filter(|current| current.id() != directory && !current.is_online());
+        if failed.is_some_and(|failed| replica.fail_in(failed.id())) {
+            self.failures.stop_fetching(replica);
+        }
         if !was_replaced.map_err(|error| self.handle_error(copy, &error))? {
             // Many records arrived in the meantime, or the replica changed in another way.
             return Ok(Step::SlowDown);

@@ -23,8 +23,8 @@ pub(super) struct LogSlot {
     deferred: Option<Box<LogChanges>>,
     /// The number of threads that wait for the log. They have priority over writes that have just arrived.
     waiters: u32,
-    /// Whether the running job has [`Access::Rewrite`].
-    is_rewriting: bool,
+    /// The access of the running job. It is [`Access::Extend`] while no job has the log.
+    access: Access,
 }
 
 /// The effects of metadata changes and uploads on a log. None of them makes a system call.
@@ -46,6 +46,8 @@ pub(super) enum Access {
     Extend,
     /// The job truncates, replaces or renames segments, so reads find no records until it has finished.
     Rewrite,
+    /// Like [`Self::Rewrite`], and the job may move the log to another log directory.
+    Relocate,
 }
 
 /// A log that a job has taken out of its slot. Dropping it returns the log.
@@ -75,7 +77,7 @@ impl LogSlot {
             log: Some(Box::new(log)),
             deferred: None,
             waiters: 0,
-            is_rewriting: false,
+            access: Access::Extend,
         }
     }
 
@@ -100,7 +102,11 @@ impl LogSlot {
     }
 
     pub(super) fn is_rewriting(&self) -> bool {
-        self.is_rewriting
+        self.access != Access::Extend
+    }
+
+    pub(super) fn is_relocating(&self) -> bool {
+        self.access == Access::Relocate
     }
 
     /// Returns whether the running job started under an earlier role or configuration.
@@ -123,15 +129,8 @@ impl LogSlot {
         }
     }
 
-    /// Like [`Self::wait`], but returns `false` instead of waiting for a slow disk.
-    pub(super) fn wait_while_quick(state: &mut StateGuard<'_>, returned: &Condvar) -> bool {
-        while state.is_log_borrowed() && state.disk.is_quick() {
-            Self::wait_briefly(state, returned);
-        }
-        !state.is_log_borrowed()
-    }
-
-    fn wait_briefly(state: &mut StateGuard<'_>, returned: &Condvar) {
+    /// Like [`Self::wait`], but returns after at most one check of the disk's health.
+    pub(super) fn wait_briefly(state: &mut StateGuard<'_>, returned: &Condvar) {
         state.slot.waiters += 1;
         state.wait(returned, CHECK_INTERVAL);
         state.slot.waiters -= 1;
@@ -185,8 +184,8 @@ impl<'a> BorrowedLog<'a> {
     pub(super) fn take(partition: &'a Partition, mut state: StateGuard<'_>, access: Access) -> Option<Self> {
         assert!(!state.is_log_borrowed(), "only one job at a time may have the log");
         let log = Some(state.slot.log.take()?);
-        if access == Access::Rewrite {
-            state.slot.is_rewriting = true;
+        if access != Access::Extend {
+            state.slot.access = access;
             state.rewrites = state.rewrites.wrapping_add(1);
         }
         state.skip_tracking();
@@ -260,7 +259,7 @@ impl<'a> ReturnedLog<'a> {
         };
         let state = &mut *returned.state;
         let effects = &mut returned.effects;
-        let was_rewriting = std::mem::take(&mut state.slot.is_rewriting);
+        let was_rewriting = std::mem::replace(&mut state.slot.access, Access::Extend) != Access::Extend;
         let changes = state.slot.deferred.take();
         let Some(snapshot) = &mut state.log else {
             effects._offline_log = Some(log);

@@ -50,13 +50,16 @@ impl MirrorLeader {
         })
     }
 
-    /// Returns the producers with an open transaction. If there are any, waits for a running write, unless the disk is slow.
+    /// Returns the producers with an open transaction. If there are any, waits briefly for a running write.
     pub fn open_transactions(&self) -> Result<Vec<ActiveProducer>, PartitionError> {
         let mut state = self.lock()?;
         if !state.log()?.status().has_open_transactions {
             return Ok(Vec::new());
         }
-        if !LogSlot::wait_while_quick(&mut state, &self.partition.log_returned) {
+        if state.is_log_borrowed() && state.disk.is_quick() {
+            LogSlot::wait_briefly(&mut state, &self.partition.log_returned);
+        }
+        if state.is_log_borrowed() {
             return Err(PartitionError::SlowDisk);
         }
         self.check(&state)?;

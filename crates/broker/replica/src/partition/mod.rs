@@ -454,10 +454,11 @@ impl Partition {
         self.remove_log(self.state.lock()).0
     }
 
-    /// Takes the log offline permanently if it resides in the failed log directory. Returns whether it did.
+    /// Takes the log offline permanently if it resides in the failed log directory. Returns whether it did. A move that is
+    /// replacing the log must call this again afterwards, because the log may then be on a healthy disk.
     pub(crate) fn fail_in(&self, directory_id: Uuid) -> bool {
         let state = self.state.lock();
-        state.disk.directory_id() == directory_id && self.remove_log(state).0.is_some()
+        state.disk.directory_id() == directory_id && !state.slot.is_relocating() && self.remove_log(state).0.is_some()
     }
 
     /// Returns the snapshot and the log. If a job has the log, that job drops it.
@@ -478,6 +479,12 @@ impl Partition {
             drop(state);
             self.waiting.wake(Event::Role);
         }
+    }
+
+    /// Ends the role because the log is about to be closed, so that no queued write changes it any more.
+    pub(crate) fn stop_writes(&self) {
+        self.state.lock().role = Role::None;
+        self.waiting.wake(Event::Role);
     }
 
     /// Ends the role because the metadata removed the replica. The result is the log, which the caller must delete.
