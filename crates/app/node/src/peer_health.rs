@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use klamm_config::keys;
 use klamm_io::{TaskKind, Tasks, time, watch};
 use klamm_quorum::MetadataCache;
 use klamm_replica::ReplicaManager;
@@ -23,13 +24,15 @@ pub(crate) struct PeerHealth {
 }
 
 impl PeerHealth {
-    /// Starts the task that queries the other brokers. It stops with `tasks`.
+    /// Starts the task that queries the other brokers, unless self-healing is off. It stops with `tasks`.
     pub(crate) fn watch(shared: &SharedServer, replicas: &Arc<ReplicaManager>, tasks: &Tasks) -> watch::Receiver<Self> {
         let (sender, receiver) = watch::channel(Self::default());
-        tasks.spawn(
-            TaskKind::DiskPace,
-            query_during_hangs(shared.clone(), replicas.clone(), sender),
-        );
+        if shared.config.get(keys::KLAMM_SELF_HEALING_ENABLE) {
+            tasks.spawn(
+                TaskKind::DiskPace,
+                query_during_hangs(shared.clone(), replicas.clone(), sender),
+            );
+        }
         receiver
     }
 
