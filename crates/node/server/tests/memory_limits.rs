@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use klamm_io::sim::{Fault, FaultKind};
 use klamm_io::{Part, Stream, time};
 use klamm_protocol::messages::{ApiVersionsRequest, FetchRequest, HeartbeatRequest, MetadataRequest};
 use klamm_protocol::{Request, frame};
@@ -130,6 +131,28 @@ fn stalled_requests_block_no_small_request_and_expire_for_a_large_one() {
         assert!(used_request_bytes(&node) <= 500_000.0, "{}", used_request_bytes(&node));
         assert!(responds_within(&node, 12 * SECOND, &request).await);
         assert!(expired_count(&node, "requests") > 0.0);
+    });
+}
+
+#[test]
+fn requests_that_wait_for_a_hung_disk_are_charged_and_never_expire() {
+    with_node(LIMITS, |node| async move {
+        node.create_topic("t", 1).await;
+        node.disk().inject(Fault::on_every_change(FaultKind::Hang));
+        let request = large_produce();
+        let mut streams = open_stalled(&node, 12, &[]).await;
+        let producers = streams
+            .iter_mut()
+            .map(|stream| produce_slowly(stream, &request, 2 * LARGE));
+        let hang = async {
+            time::sleep(30 * SECOND).await;
+            let used_bytes = used_request_bytes(&node);
+            assert!((300_000.0..=550_000.0).contains(&used_bytes), "{used_bytes}");
+            assert!(responds_within(&node, PROMPTLY, &wide_fetch(&node, "broker-2-fetcher-0")).await);
+            node.disk().clear_faults();
+        };
+        let (results, ()) = tokio::join!(biased; join_all(producers), hang);
+        assert_eq!(results, [true; 12]);
     });
 }
 
