@@ -5,7 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use klamm_records::Batches;
+use klamm_protocol::MetadataRecord;
+use klamm_records::{Batch, Batches, DecompressionLimits};
 
 /// Batches by base offset.
 pub(crate) type PartitionLog = BTreeMap<i64, Vec<u8>>;
@@ -81,4 +82,21 @@ fn hex(bytes: Option<&Vec<u8>>) -> String {
         Some(bytes) => bytes.iter().map(|byte| format!("{byte:02x}")).collect(),
         None => "none".to_owned(),
     }
+}
+
+/// Decodes batches of the metadata log, and returns each record with its timestamp in milliseconds.
+pub(crate) fn metadata_records(batches: impl Iterator<Item = impl AsRef<[u8]>>) -> Result<Vec<(i64, MetadataRecord)>> {
+    let mut decoded = Vec::new();
+    for bytes in batches {
+        let batch = Batch::parse(bytes.as_ref())?.context("incomplete batch")?;
+        if batch.header().is_control() {
+            continue;
+        }
+        let mut records = batch.records(&DecompressionLimits::default())?;
+        while let Some(record) = records.next_record()? {
+            let value = record.value.context("a metadata record has no value")?;
+            decoded.push((record.timestamp.0, MetadataRecord::decode(value)?.0));
+        }
+    }
+    Ok(decoded)
 }

@@ -4,7 +4,6 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
 use klamm_protocol::MetadataRecord;
-use klamm_records::{Batch, DecompressionLimits};
 
 use crate::partition_log;
 use crate::replication::cluster::ReplicatedCluster;
@@ -39,28 +38,20 @@ pub(super) fn read(cluster: &mut ReplicatedCluster, start: i64) -> Result<Vec<Pa
     let directory = cluster.node_mut(controller)?.metadata_directory();
     let directory = directory.context("the controller has no metadata disk")?;
     let mut changes = Vec::new();
-    for (_, bytes) in partition_log::read(&directory.join("__cluster_metadata-0"), end)?.range(start..) {
-        let batch = Batch::parse(bytes)?.context("incomplete batch")?;
-        if batch.header().is_control() {
-            continue;
-        }
-        let mut records = batch.records(&DecompressionLimits::default())?;
-        while let Some(record) = records.next_record()? {
-            let value = record.value.context("a metadata record has no value")?;
-            if let (MetadataRecord::PartitionChange(change), _) = MetadataRecord::decode(value)? {
-                let age = UNIX_EPOCH
-                    .elapsed()?
-                    .saturating_sub(Duration::from_millis(record.timestamp.0.try_into()?));
-                let is_missing = |id: &i32| change.isr.as_ref().is_some_and(|isr| !isr.contains(id));
-                changes.push(PartitionChange {
-                    time: Instant::now() - age,
-                    partition: change.partition_id,
-                    is_leader_change: change.leader != NO_LEADER_CHANGE,
-                    out_of_sync: cluster.nodes.iter().map(|node| node.id).filter(is_missing).collect(),
-                });
-            }
+    let log = partition_log::read(&directory.join("__cluster_metadata-0"), end)?;
+    for (timestamp_ms, record) in partition_log::metadata_records(log.range(start..).map(|(_, bytes)| bytes))? {
+        if let MetadataRecord::PartitionChange(change) = record {
+            let age = UNIX_EPOCH
+                .elapsed()?
+                .saturating_sub(Duration::from_millis(timestamp_ms.try_into()?));
+            let is_missing = |id: &i32| change.isr.as_ref().is_some_and(|isr| !isr.contains(id));
+            changes.push(PartitionChange {
+                time: Instant::now() - age,
+                partition: change.partition_id,
+                is_leader_change: change.leader != NO_LEADER_CHANGE,
+                out_of_sync: cluster.nodes.iter().map(|node| node.id).filter(is_missing).collect(),
+            });
         }
     }
-    changes.retain(|change| change.is_leader_change || !change.out_of_sync.is_empty());
     Ok(changes)
 }
