@@ -10,8 +10,8 @@ use super::install_once;
 use crate::program::Program;
 use crate::{layout, slot};
 
-/// The commit of the previous release, 0.2.0. Update it after each release.
-const COMMIT: &str = "b2b41d51a82c98923a5745f950f91f88b370b1df";
+/// The commit of the previous release, 0.3.0. Update it after each release.
+const COMMIT: &str = "2f21c843bc93cf27f3b3bfec7282c1618ed0695d";
 const BINARY_VARIABLE: &str = "KLAMM_COMPAT_PREVIOUS";
 const BUILD_TIMEOUT: Duration = Duration::from_secs(3600);
 /// The build is not optimized, because that would take far longer than the case that runs it.
