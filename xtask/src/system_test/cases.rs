@@ -1,4 +1,4 @@
-//! The compatibility cases that continuous integration runs, and their schedule.
+//! The groups of compatibility cases, their schedule, and the fixed list that continuous integration runs.
 //!
 //! Each name is a filter of `cargo xtask compat`: it selects every case whose name contains it.
 
@@ -8,17 +8,17 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::{Result, ensure};
 
-use self::Group::{Applications, Builds, Safety, Security, Storage, Suite};
+use self::Group::{Applications, Remaining, Safety, Security, Storage, Suite};
 use crate::background::Background;
 use crate::steps::Steps;
-use crate::{command, compat, optimized};
+use crate::{command, compat};
 
 pub(crate) const VERSIONS: [&str; 2] = [DEFAULT, NEWEST];
 const DEFAULT: &str = "4.3.1";
 const NEWEST: &str = "4.4.0";
 const KAFKA_3: &str = "3.9.1";
 
-/// A set of cases. Continuous integration always runs `Safety`, and the others in turn.
+/// A set of cases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Group {
     /// Faults that must lose no data, and invalid requests
@@ -36,17 +36,6 @@ pub(super) enum Group {
     /// Every case that is in no other group, except for those that only a release check runs
     Remaining,
 }
-
-impl Group {
-    /// Returns the group that continuous integration runs for a history of this many commits.
-    pub(super) fn in_turn(commits: usize) -> Self {
-        TURNS[commits % TURNS.len()]
-    }
-}
-
-const TURNS: [Group; 5] = [Security, Applications, Storage, Suite, Builds];
-/// The number of its turns in which a group runs all its cases.
-const GROUP_PARTS: usize = 3;
 
 /// A filter, the Apache Kafka version to use, and the group.
 type Case = (&'static str, &'static str, Group);
@@ -103,16 +92,29 @@ const SERIAL: &[Case] = &[
     (KAFKA_SUITE, DEFAULT, Suite),
 ];
 
-/// The fault experiments, which take too long, and the case that builds the previous release.
-const RELEASE_ONLY: [&str; 5] = [
-    "gray-failures",
-    "history-",
-    "false-alarms-",
-    "bulk-load",
-    "rolling-upgrade",
+/// The cases that continuous integration runs in addition to the group `Safety`. These are whole names, so they omit the slower
+/// variants with an Apache Kafka broker, such as `sasl-mixed`.
+const CI_CASES: [&str; 5] = ["sasl", "oauth", "tls", "access", KAFKA_SUITE];
+
+/// The classes of Apache Kafka's tests that continuous integration runs. They share one JVM, and have no expected failure, which
+/// would wait for a timeout.
+const CI_SUITE_CLASSES: [&str; 10] = [
+    "AddPartitionsToTxnRequestServerTest",
+    "ConsumerGroupHeartbeatRequestTest",
+    "DeleteRecordsRequestTest",
+    "FetchRequestTest",
+    "ListOffsetsRequestTest",
+    "MetadataRequestTest",
+    "OffsetCommitRequestTest",
+    "OffsetsForLeaderEpochRequestTest",
+    "TxnOffsetCommitRequestTest",
+    "WriteTxnMarkersRequestTest",
 ];
-/// The number of consecutive commits that together run the group `Remaining`.
-const REMAINING_TURNS: usize = 17;
+
+/// The prefixes of the fault experiments, which only a release check runs.
+const EXPERIMENTS: [&str; 4] = ["gray-failures", "history-", "false-alarms-", "bulk-load"];
+/// The case that builds the previous release. It is a separate part of the release check.
+const UPGRADE: &str = "rolling-upgrade";
 
 /// Cases that need a node with the `gssapi` feature.
 const KERBEROS: &str = "kerberos";
@@ -137,7 +139,7 @@ const VERSION_INDEPENDENT: &[&str] = &[
     "tiered-s3",
     "tiered-azure",
     "resize-klamm",
-    "rolling-upgrade",
+    UPGRADE,
     "gray-failures",
     "false-alarms-cpu",
     "false-alarms-disk",
@@ -164,11 +166,38 @@ impl Against {
 
 const SLOTS: [&str; 2] = ["1", "2"];
 
-/// The cases of some groups.
+/// The cases of one run.
+#[derive(Clone, Copy)]
+pub(super) enum Scope<'a> {
+    /// The fixed list of continuous integration.
+    Ci,
+    Groups(&'a [Group]),
+}
+
+impl Scope<'_> {
+    /// Returns whether the run includes the whole group.
+    pub(super) fn includes(self, group: Group) -> bool {
+        match self {
+            Self::Ci => group == Safety,
+            Self::Groups(groups) => groups.contains(&group),
+        }
+    }
+
+    fn contains(self, (filter, _, group): &Case) -> bool {
+        self.includes(*group) || (matches!(self, Self::Ci) && CI_CASES.contains(filter))
+    }
+
+    /// Returns whether the run includes a case that no table lists.
+    fn contains_unlisted(self, name: &str) -> bool {
+        let is_experiment = EXPERIMENTS.iter().any(|start| name.starts_with(start));
+        self.includes(Remaining) && name != UPGRADE && !is_experiment
+    }
+}
+
+/// The short forms of some cases, and the binary that they test.
 pub(super) struct Selection<'a> {
-    pub(super) groups: &'a [Group],
-    /// The length of the history, if only the cases that are in turn are selected.
-    pub(super) commits: Option<usize>,
+    pub(super) scope: Scope<'a>,
+    pub(super) node: &'a Path,
 }
 
 impl Selection<'_> {
@@ -179,7 +208,7 @@ impl Selection<'_> {
             cases.retain(|(_, wanted, _)| *wanted == version);
             if !cases.is_empty() {
                 command::execute(
-                    short(version)
+                    short(version, self.node)
                         .arg("--install")
                         .args(cases.iter().map(|(filter, ..)| filter)),
                 )?;
@@ -191,15 +220,15 @@ impl Selection<'_> {
     pub(super) fn run(&self, steps: &mut Steps) {
         let concurrent = self.select(CONCURRENT);
         if !concurrent.is_empty() {
-            steps.attempt("compat: concurrent cases", || run_concurrent(&concurrent));
+            steps.attempt("compat: concurrent cases", || run_concurrent(self, &concurrent));
         }
-        for (filter, version, _) in self.select(SERIAL) {
+        for case @ (filter, ..) in self.select(SERIAL) {
             steps.attempt(&format!("compat: {filter}"), || {
-                command::execute(short(version).arg(filter))
+                command::execute(&mut self.command(&case))
             });
         }
         for case @ (filter, ..) in CONCURRENT.iter().chain(SERIAL) {
-            if !self.contains(case) {
+            if !self.scope.contains(case) {
                 steps.skip(&format!("compat: {filter}"));
             }
         }
@@ -208,57 +237,53 @@ impl Selection<'_> {
     /// Runs or skips each case of the harness that no table lists.
     pub(super) fn run_remaining(&self, steps: &mut Steps) -> Result<()> {
         let catalog = command::capture(compat::harness().arg("--list"))?;
-        for (name, turn) in remaining_turns(&catalog) {
+        for name in unlisted_cases(&catalog) {
             let step = format!("compat: {name}");
-            let is_in_turn = turn == self.commits.map(|count| count % REMAINING_TURNS);
-            if turn.is_none() || !(is_in_turn || self.groups.contains(&Group::Remaining)) {
+            if !self.scope.contains_unlisted(name) {
                 steps.skip(&step);
                 continue;
             }
-            let mut harness = short(match name {
+            let version = match name {
                 "streams-swapped-in-warmup" | "mirror-kafka" => NEWEST,
                 "rolling-zookeeper-swap" | "mirror-zookeeper" => KAFKA_3,
                 _ => DEFAULT,
+            };
+            steps.attempt(&step, || {
+                command::execute(short(version, self.node).args(["--exact", name]))
             });
-            steps.attempt(&step, || command::execute(harness.args(["--exact", name])));
         }
         Ok(())
     }
 
     fn select(&self, cases: &[Case]) -> Vec<Case> {
-        cases.iter().copied().filter(|case| self.contains(case)).collect()
+        cases.iter().copied().filter(|case| self.scope.contains(case)).collect()
     }
 
-    fn contains(&self, case @ (.., group): &Case) -> bool {
-        let is_in_turn = |commits: usize| {
-            let members = CONCURRENT.iter().chain(SERIAL).filter(|(.., other)| other == group);
-            let parts = members.clone().count().min(GROUP_PARTS);
-            let mut part = members.skip(commits / TURNS.len() % parts).step_by(parts);
-            part.any(|member| member == case)
-        };
-        self.groups.contains(group) && (*group == Safety || self.commits.is_none_or(is_in_turn))
+    fn command(&self, (filter, version, _): &Case) -> Command {
+        let mut harness = short(version, self.node);
+        if matches!(self.scope, Scope::Ci) && CI_CASES.contains(filter) {
+            harness
+                .arg("--exact")
+                .env("KAFKA_SUITE_FILTER", CI_SUITE_CLASSES.join(" "));
+        }
+        harness.arg(filter);
+        harness
     }
 }
 
-/// Returns the cases that no table selects, each with its turn, or with `None` if only a release check runs it.
-fn remaining_turns(catalog: &str) -> Vec<(&str, Option<usize>)> {
+/// Returns the cases that no table selects.
+fn unlisted_cases(catalog: &str) -> impl Iterator<Item = &str> {
     let is_listed =
         |name: &str| name.contains(KERBEROS) || CONCURRENT.iter().chain(SERIAL).any(|case| name.contains(case.0));
-    let mut turns = (0..REMAINING_TURNS).cycle();
-    let mut cases = Vec::new();
-    for name in catalog.lines().filter(|name| !is_listed(name)) {
-        let is_release_only = RELEASE_ONLY.iter().any(|start| name.starts_with(*start));
-        cases.push((name, if is_release_only { None } else { turns.next() }));
-    }
-    cases
+    catalog.lines().filter(move |name| !is_listed(name))
 }
 
-fn run_concurrent(cases: &[Case]) -> Result<()> {
+fn run_concurrent(selection: &Selection<'_>, cases: &[Case]) -> Result<()> {
     let next = AtomicUsize::new(0);
     let failed: Vec<&str> = std::thread::scope(|scope| {
         let workers = SLOTS.map(|slot| {
             let next = &next;
-            scope.spawn(move || run_slot(slot, cases, next))
+            scope.spawn(move || run_slot(selection, slot, cases, next))
         });
         let results = workers.into_iter().map(|worker| worker.join());
         results
@@ -271,11 +296,11 @@ fn run_concurrent(cases: &[Case]) -> Result<()> {
 
 /// Runs cases one after another until all have been taken, and returns the names of the cases that
 /// failed.
-fn run_slot(slot: &str, cases: &[Case], next: &AtomicUsize) -> Vec<&'static str> {
+fn run_slot(selection: &Selection<'_>, slot: &str, cases: &[Case], next: &AtomicUsize) -> Vec<&'static str> {
     let mut failed = Vec::new();
-    while let Some((filter, version, _)) = cases.get(next.fetch_add(1, Ordering::Relaxed)) {
-        let mut harness = short(version);
-        harness.arg(filter).env("KLAMM_COMPAT_SLOT", slot);
+    while let Some(case @ (filter, ..)) = cases.get(next.fetch_add(1, Ordering::Relaxed)) {
+        let mut harness = selection.command(case);
+        harness.env("KLAMM_COMPAT_SLOT", slot);
         // Write each case's output to its own log file, so that the output of concurrent cases is not interleaved.
         if let Err(e) = Background::start(&format!("compat-{filter}"), &mut harness).and_then(Background::finish) {
             eprintln!("xtask: {e:#}");
@@ -319,15 +344,15 @@ pub(super) fn run_all(steps: &mut Steps, against: Against, version: &str) -> Res
 }
 
 pub(super) fn kerberos(binary: &Path) -> Command {
-    let mut harness = short(DEFAULT);
-    harness.arg(KERBEROS).env("KLAMM_COMPAT_BINARY", binary);
+    let mut harness = short(DEFAULT, binary);
+    harness.arg(KERBEROS);
     harness
 }
 
-fn short(version: &str) -> Command {
+fn short(version: &str, node: &Path) -> Command {
     let mut harness = compat::harness();
     harness.args(["--short", "--against", "klamm", "--kafka", version]);
-    harness.env("KLAMM_COMPAT_BINARY", optimized::path(optimized::NODE));
+    harness.env("KLAMM_COMPAT_BINARY", node);
     harness
 }
 
@@ -336,30 +361,43 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_rotation_runs_every_case_and_always_the_safety_cases() {
-        let length = TURNS.len() * GROUP_PARTS;
-        for case in CONCURRENT.iter().chain(SERIAL) {
-            let runs = (0..length).filter(|commits| {
-                let groups = &[Safety, Group::in_turn(*commits)];
-                Selection {
-                    groups,
-                    commits: Some(*commits),
-                }
-                .contains(case)
-            });
-            let expected = match case.2 {
-                Safety => length,
-                Suite => GROUP_PARTS,
-                _ => 1,
-            };
-            assert_eq!(runs.count(), expected, "{case:?}");
+    fn ci_runs_every_safety_case_and_the_named_cases() {
+        let selection = Selection {
+            scope: Scope::Ci,
+            node: Path::new("klamm"),
+        };
+        let mut named = Vec::new();
+        for case @ (filter, _, group) in CONCURRENT.iter().chain(SERIAL) {
+            let is_exact = selection.command(case).get_args().any(|word| word == "--exact");
+            if *group == Safety {
+                assert!(Scope::Ci.contains(case) && !is_exact, "{filter}");
+            } else if Scope::Ci.contains(case) {
+                assert!(is_exact, "{filter}");
+                named.push(*filter);
+            }
+        }
+        assert_eq!(named, CI_CASES);
+    }
+
+    #[test]
+    fn the_ci_classes_share_one_jvm_and_have_no_expected_failure() {
+        let read = |name: &str| std::fs::read_to_string(crate::root().join("compat/kafka-suite").join(name)).unwrap();
+        let classes = read(&format!("{NEWEST}/classes.txt"));
+        let failures = read("expected-failures.txt");
+        for class in CI_SUITE_CLASSES {
+            assert!(classes.contains(&format!(".{class} method")), "{class}");
+            assert!(!failures.contains(&format!(".{class}#")), "{class}");
         }
     }
 
     #[test]
-    fn a_case_that_no_table_lists_gets_a_turn() {
-        let catalog = "topics\nhostile-fetch\nkerberos-mixed\nhistory-klamm\nsasl\nnew-case\n";
-        let expected = [("topics", Some(0)), ("history-klamm", None), ("new-case", Some(1))];
-        assert_eq!(remaining_turns(catalog), expected);
+    fn a_case_that_no_table_lists_is_in_the_group_remaining() {
+        let catalog = "topics\nhostile-fetch\nkerberos-mixed\nhistory-klamm\nrolling-upgrade\nsasl\nnew-case\n";
+        let check = |scope: Scope<'_>, expected: &[&str]| {
+            let selected = unlisted_cases(catalog).filter(|name| scope.contains_unlisted(name));
+            assert_eq!(selected.collect::<Vec<_>>(), expected);
+        };
+        check(Scope::Ci, &[]);
+        check(Scope::Groups(&[Remaining]), &["topics", "new-case"]);
     }
 }

@@ -13,7 +13,7 @@ use anyhow::Result;
 use clap::ValueEnum;
 
 pub(crate) use self::cases::{Against, VERSIONS};
-use self::cases::{Group, Selection};
+use self::cases::{Group, Scope, Selection};
 use crate::steps::Steps;
 use crate::{bench, command, compat, fuzz, lint, lock, optimized, target, test};
 
@@ -22,9 +22,9 @@ pub(crate) struct Options {
     /// Run only these groups of cases [default: all]
     #[arg(long, value_delimiter = ',', value_name = "GROUPS")]
     only: Vec<Group>,
-    /// Run the group `safety`, a third of another group and a few cases of `remaining`, which change with each commit
-    #[arg(long, conflicts_with = "only")]
-    rotate: bool,
+    /// Run the fixed list of continuous integration: the group `safety`, and a part of `security` and of `suite`
+    #[arg(long, alias = "rotate", conflicts_with = "only")]
+    ci: bool,
     /// Also run 200 seeds of the cluster simulator, at the lowest priority
     #[arg(long)]
     simulate: bool,
@@ -34,30 +34,25 @@ pub(crate) struct Options {
 }
 
 pub(crate) fn run(options: &Options) -> Result<()> {
-    let commits = options.rotate.then(count_commits).transpose()?;
-    let groups = if let Some(commits) = commits {
-        vec![Group::Safety, Group::in_turn(commits)]
+    let scope = if options.ci {
+        Scope::Ci
     } else if options.only.is_empty() {
-        Group::value_variants().to_vec()
+        Scope::Groups(Group::value_variants())
     } else {
-        options.only.clone()
+        Scope::Groups(&options.only)
     };
-    Steps::run(|steps| run_groups(steps, &groups, commits, options))
+    Steps::run(|steps| run_steps(steps, scope, options))
 }
 
-fn count_commits() -> Result<usize> {
-    let count = command::output("git", &["rev-list", "--count", "HEAD"])?;
-    Ok(count.trim().parse()?)
-}
-
-/// Runs the short form of the cases in `groups`, against Klamm only.
-fn run_groups(steps: &mut Steps, groups: &[Group], commits: Option<usize>, options: &Options) -> Result<()> {
-    let selection = Selection { groups, commits };
+/// Runs the short form of the cases in `scope`, against Klamm only.
+fn run_steps(steps: &mut Steps, scope: Scope<'_>, options: &Options) -> Result<()> {
+    let node = &optimized::path(optimized::NODE);
+    let selection = Selection { scope, node };
     steps.require("build the node", optimized::build)?;
     let simulator = options.simulate.then(test::start_simulator).transpose()?;
     steps.require("build the compat harness", compat::build_harness)?;
     steps.require("install Apache Kafka, clients and tools", || selection.install())?;
-    run_common_checks(steps, &optimized::path(optimized::NODE));
+    run_common_checks(steps, node);
     // The cases mostly wait, and none of them runs cargo.
     let clippy = options.clippy.then(test::start_clippy).transpose()?;
     selection.run(steps);
@@ -65,7 +60,7 @@ fn run_groups(steps: &mut Steps, groups: &[Group], commits: Option<usize>, optio
     if let Some(clippy) = clippy {
         steps.attempt("wait for clippy", || clippy.finish());
     }
-    if groups.contains(&Group::Builds) {
+    if scope.includes(Group::Builds) {
         steps.attempt("fuzz targets", fuzz::check);
         check_gssapi(steps);
     } else {
@@ -79,13 +74,14 @@ fn run_groups(steps: &mut Steps, groups: &[Group], commits: Option<usize>, optio
 
 /// Checks the release binary. Other parts of a release check run the cases and build the fuzz targets.
 pub(crate) fn run_for_release(steps: &mut Steps) -> Result<()> {
+    let node = &target().join("release/klamm");
     steps.require("build the node", compat::build_node)?;
     steps.require("build the compat harness", compat::build_harness)?;
     steps.require("install Apache Kafka, clients and tools", || {
-        let groups = Group::value_variants();
-        Selection { groups, commits: None }.install()
+        let scope = Scope::Groups(Group::value_variants());
+        Selection { scope, node }.install()
     })?;
-    run_common_checks(steps, &target().join("release/klamm"));
+    run_common_checks(steps, node);
     check_gssapi(steps);
     steps.attempt("bench --short", || bench::measure(&["--short"]));
     Ok(())
