@@ -71,7 +71,7 @@ enum Task {
     KubernetesCheck(kubernetes_check::Options),
     /// Lint the shell, Go, Python, JavaScript and Java files
     Lint,
-    /// Before a release: every test, with fresh seeds, all compatibility cases in full, and the packages
+    /// Before a release: the tests, fresh seeds, all short compatibility cases and the packages; `--only` selects long checks
     ReleaseCheck(release_check::Options),
     /// Simulate a node under faults: `--seeds N`, or `--seed S` for one
     Sim(sim::Options),

@@ -1,7 +1,11 @@
-//! `cargo xtask release-check`: runs every test, with new random seeds and with the full form of all compatibility cases. It then
-//! builds the packages and tests them, in containers and against a Kubernetes control plane.
+//! `cargo xtask release-check`: checks one commit before a release.
+//!
+//! The default parts have a budget of 150 minutes on two cores after `cargo xtask dist`, and their cases test the binary that it
+//! has built. The other parts are the long checks, which run only if `--only` names them.
 
 use std::hash::BuildHasher;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -10,9 +14,18 @@ use clap::ValueEnum;
 
 use crate::release_report::{self, ReleaseReport};
 use crate::steps::Steps;
-use crate::system_test::{self, Against, VERSIONS};
+use crate::system_test::{self, Against, SWAP_VERSIONS, VERSIONS};
 use crate::{command, compat, dist, fuzz, kubernetes_check, lock, package_tests, portability, release_seeds, test};
 
+/// The parts that every release needs. `Cases` comes first, because it compiles for `Tests` and `Seeds` while its cases wait.
+const DEFAULT_PARTS: [Part; 6] = [
+    Part::Cases,
+    Part::Tests,
+    Part::Seeds,
+    Part::Swap,
+    Part::Upgrade,
+    Part::NativePackages,
+];
 /// The maximum value of the first seed. The limit prevents an overflow when the simulators derive consecutive seeds from
 /// the first seed.
 const SEED_MAX: u64 = 1_000_000_000_000;
@@ -44,7 +57,7 @@ pub(crate) struct Options {
     /// Repeat the run that printed this seed
     #[arg(long, value_parser = clap::value_parser!(u64).range(..=SEED_MAX))]
     seed: Option<u64>,
-    /// Run only these parts, in this order [default: all]
+    /// Run only these parts, in this order [default: all except the long checks]
     #[arg(long, value_delimiter = ',', value_name = "PARTS")]
     only: Vec<Part>,
     /// Skip the parts and steps that have passed for this commit, and repeat the others with their seeds
@@ -60,29 +73,37 @@ pub(crate) struct Options {
 /// with different values of `KLAMM_COMPAT_SLOT`.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Part {
+    /// The short form of every compatibility case
+    Cases,
     /// Clippy, the Rust tests with a fresh seed, and the latency tests with their strict limits, which need an idle machine
     Tests,
-    /// The cluster simulator and the quorum simulator
-    Simulators,
-    /// The checks of `cargo xtask system-test` other than the compatibility cases, and a short benchmark
-    System,
-    /// Every compatibility case with Klamm nodes
-    Compat,
-    /// Every compatibility case with Apache Kafka nodes, which tests the recorded expectations and Klamm's tools
-    Reference,
-    /// The migration and the rollback with each Apache Kafka release before 4.3, and after a migration from ZooKeeper
-    Matrix,
+    /// A few fresh seeds of each simulation
+    Seeds,
+    /// The full rolling swap with Apache Kafka 4.4 and 3.9
+    Swap,
     /// Build the previous release from the git history, and upgrade and downgrade a cluster under load
     Upgrade,
-    /// The damage matrix and the rolling swap with the threads of a 16-core host
+    /// Build the packages for this machine's architecture, and test them in containers
+    NativePackages,
+    /// Long check: thousands of seeds of each simulation, and their coverage
+    Simulators,
+    /// Long check: the checks of `cargo xtask system-test` other than the compatibility cases, and a short benchmark
+    System,
+    /// Long check: the full form of every compatibility case with Klamm nodes
+    Compat,
+    /// Long check: every compatibility case with Apache Kafka nodes, which tests the recorded expectations and Klamm's tools
+    Reference,
+    /// Long check: the migration and the rollback with each Apache Kafka release before 4.3, and after a migration from ZooKeeper
+    Matrix,
+    /// Long check: the damage matrix and the rolling swap with the threads of a 16-core host
     Threads,
-    /// Two hours of histories under random faults, and an hour of overload that must move no leader
+    /// Long check: two hours of histories under random faults, and an hour of overload that must move no leader
     Soak,
-    /// Build the packages, and test them in containers and on Kubernetes
+    /// Long check: build the packages for all architectures, and test them in containers and on Kubernetes
     Packages,
-    /// Each fuzz target for five minutes
+    /// Long check: each fuzz target for five minutes
     Fuzz,
-    /// The tests with the portable platform variant, and a type check for macOS
+    /// Long check: the tests with the portable platform variant, and a type check for macOS
     Portable,
 }
 
@@ -91,9 +112,9 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         return Steps::run(|steps| package_tests::run_steps(steps, expression));
     }
     let seed = options.seed.unwrap_or_else(fresh_seed);
-    let print_seed = || eprintln!("== seed {seed}; to repeat this run: cargo xtask release-check --seed {seed}");
+    let print_seed = || eprintln!("== seed {seed}; to repeat this run, add --seed {seed}");
     let parts = match options.only.as_slice() {
-        [] => Part::value_variants(),
+        [] => &DEFAULT_PARTS,
         parts => parts,
     };
     print_seed();
@@ -106,7 +127,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
                 failed.push(part.name());
             }
         }
-        for part in Part::value_variants().iter().filter(|part| !parts.contains(part)) {
+        for part in DEFAULT_PARTS.iter().filter(|part| !parts.contains(part)) {
             steps.skip(&part.name());
         }
         // Print the seed again, because hours of output have passed since it was first printed.
@@ -124,15 +145,27 @@ fn print_pending_parts() -> Result<()> {
         return Ok(());
     };
     let mut pending = Vec::new();
+    let mut long = Vec::new();
     for part in Part::value_variants() {
         if !report.pending_seeds(&part.name(), test::FIXED_SEED)?.is_empty() {
-            pending.push(part.name());
+            let list = if DEFAULT_PARTS.contains(part) {
+                &mut pending
+            } else {
+                &mut long
+            };
+            list.push(part.name());
         }
     }
     if pending.is_empty() {
-        eprintln!("== every part has passed for this commit");
+        eprintln!("== every default part has passed for this commit");
     } else {
         eprintln!("== parts that have not passed for this commit: {}", pending.join(","));
+    }
+    if !long.is_empty() {
+        eprintln!(
+            "== long checks that have not passed for this commit: {}",
+            long.join(",")
+        );
     }
     Ok(())
 }
@@ -145,9 +178,12 @@ impl Part {
 
     fn run_and_record(self, steps: &mut Steps, seed: u64, resumes: bool) -> Result<()> {
         let name = self.name();
-        // These parts share test binaries and their logs, and a long debug build would make `cargo xtask dev` in a test time out.
-        let runs_rust_tests = matches!(self, Self::Tests | Self::System | Self::Portable);
-        let _lock = lock::acquire(if runs_rust_tests { "rust-tests" } else { name.as_str() })?;
+        let _lock = lock::acquire(match self {
+            // These parts share test binaries and their logs, and a long debug build would make `cargo xtask dev` in a test time out.
+            Self::Cases | Self::Tests | Self::System | Self::Portable => "rust-tests",
+            Self::NativePackages | Self::Packages => "packages",
+            _ => &name,
+        })?;
         let variable = OVERRIDES
             .into_iter()
             .find(|variable| std::env::var_os(variable).is_some());
@@ -158,10 +194,10 @@ impl Part {
             };
             ensure!(!resumes, "cannot resume while {reason}");
             eprintln!("== part {name} is not recorded, because {reason}");
-            return self.run(steps, seed, false);
+            return self.run(steps, seed);
         };
         // The other parts ignore the seed, so any later success resolves their failures.
-        let is_seeded = matches!(self, Self::Tests | Self::Simulators | Self::Soak);
+        let is_seeded = matches!(self, Self::Tests | Self::Seeds | Self::Simulators | Self::Soak);
         let seed = if is_seeded { seed } else { test::FIXED_SEED };
         let report = ReleaseReport::new(path.clone());
         let seeds = if resumes {
@@ -178,7 +214,7 @@ impl Part {
             let first_step = steps.outcomes().len();
             let journal = report.journal(&name, seed, resumes)?;
             steps.set_journal(Some(Arc::new(journal)));
-            let result = self.run(steps, seed, resumes);
+            let result = self.run(steps, seed);
             steps.set_journal(None);
             if release_report::current_path()?.as_ref() == Some(&path) {
                 report.record(&name, seed, &steps.outcomes()[first_step..], &result)?;
@@ -190,18 +226,31 @@ impl Part {
         Ok(())
     }
 
-    fn run(self, steps: &mut Steps, seed: u64, resumes: bool) -> Result<()> {
+    fn run(self, steps: &mut Steps, seed: u64) -> Result<()> {
         match self {
+            Self::Cases => {
+                let node = build_packaged_node(steps)?;
+                system_test::run_short_cases(steps, &node)
+            }
             Self::Tests => run_tests(steps, seed),
+            Self::Seeds => {
+                release_seeds::run_short_steps(steps, seed);
+                Ok(())
+            }
+            Self::Swap => run_rolling_swaps(steps),
+            Self::Upgrade => run_rolling_upgrade(steps),
+            Self::NativePackages => {
+                dist::run_steps(steps, &dist::Options::for_release_check().native())?;
+                package_tests::run_steps(steps, "")
+            }
             Self::Simulators => release_seeds::run_steps(steps, seed),
             Self::System => system_test::run_for_release(steps),
             Self::Compat => system_test::run_all_cases(steps, Against::Klamm, &VERSIONS),
             Self::Reference => system_test::run_all_cases(steps, Against::Kafka, &VERSIONS),
             Self::Matrix => system_test::run_all_cases(steps, Against::Klamm, &OLDER_KAFKA_VERSIONS),
-            Self::Upgrade => run_rolling_upgrade(steps),
             Self::Threads => run_with_many_threads(steps),
             Self::Soak => run_soak_cases(steps, seed),
-            Self::Packages => build_and_test_packages(steps, resumes),
+            Self::Packages => build_and_test_packages(steps),
             Self::Fuzz => fuzz::run_steps(steps, &[], fuzz::DEFAULT_SECONDS),
             Self::Portable => {
                 portability::run_steps(steps);
@@ -224,12 +273,38 @@ fn run_tests(steps: &mut Steps, seed: u64) -> Result<()> {
     Ok(())
 }
 
+fn run_rolling_swaps(steps: &mut Steps) -> Result<()> {
+    let node = build_packaged_node(steps)?;
+    for version in SWAP_VERSIONS {
+        steps.attempt(&format!("compat: rolling-swap with Apache Kafka {version}"), || {
+            command::execute(full_case("rolling-swap", &node).args(["--kafka", version]))
+        });
+    }
+    Ok(())
+}
+
 fn run_rolling_upgrade(steps: &mut Steps) -> Result<()> {
-    build_for_cases(steps)?;
+    let node = build_packaged_node(steps)?;
     steps.attempt("compat: upgrade from the previous release", || {
-        command::execute(compat::harness().args(["--against", "klamm", "rolling-upgrade"]))
+        command::execute(&mut full_case("rolling-upgrade", &node))
     });
     Ok(())
+}
+
+fn full_case(name: &str, node: &Path) -> Command {
+    let mut harness = compat::harness();
+    harness.args(["--against", "klamm", "--exact", name]);
+    harness.env("KLAMM_COMPAT_BINARY", node);
+    harness
+}
+
+/// Builds the harness and returns the binary of the packages, or the binary that `KLAMM_COMPAT_BINARY` names.
+fn build_packaged_node(steps: &mut Steps) -> Result<PathBuf> {
+    steps.require("build the compat harness", compat::build_harness)?;
+    match std::env::var_os("KLAMM_COMPAT_BINARY") {
+        Some(path) => Ok(path.into()),
+        None => steps.require("build the node of the packages", dist::build_native_binary),
+    }
 }
 
 fn run_with_many_threads(steps: &mut Steps) -> Result<()> {
@@ -258,8 +333,8 @@ fn build_for_cases(steps: &mut Steps) -> Result<()> {
     steps.require("build the compat harness", compat::build_harness)
 }
 
-fn build_and_test_packages(steps: &mut Steps, resumes: bool) -> Result<()> {
-    dist::run_steps(steps, &dist::Options::for_release_check(resumes))?;
+fn build_and_test_packages(steps: &mut Steps) -> Result<()> {
+    dist::run_steps(steps, &dist::Options::for_release_check())?;
     steps.attempt(
         &dist::name_test_step("Helm chart and Strimzi layer on Kubernetes")?,
         kubernetes_check::run_with_packages,

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
@@ -17,6 +18,20 @@ const SEEDS_PER_STEP: u64 = 125;
 const QUORUM_SEEDS: u64 = 20_000;
 const QUORUM_SEEDS_PER_STEP: u64 = 5000;
 
+/// The simulations of a short run, each with its number of seeds. `None` is the cluster simulation.
+const SHORT_RUNS: [(Option<&str>, u64); 3] = [(None, SEEDS_PER_STEP), (Some("mirror"), 50), (Some("registry"), 50)];
+const SHORT_QUORUM_SEEDS: u64 = 1000;
+
+/// Runs a few seeds of each simulation. They are too few to reach every required state, so they check only the invariants.
+pub(crate) fn run_short_steps(steps: &mut Steps, first: u64) {
+    for (run, count) in SHORT_RUNS {
+        let step = format!("{} simulator, {count} seeds from {first}", run.unwrap_or("cluster"));
+        steps.attempt(&step, || command::execute(&mut simulator(run, first, count)));
+    }
+    simulate_quorum(steps, first, SHORT_QUORUM_SEEDS);
+}
+
+/// Runs all seeds of the long check, and checks their coverage.
 pub(crate) fn run_steps(steps: &mut Steps, seed: u64) -> Result<()> {
     let directory = match release_report::current_path()? {
         Some(report) => report.with_extension("seeds"),
@@ -40,24 +55,32 @@ pub(crate) fn run_steps(steps: &mut Steps, seed: u64) -> Result<()> {
         });
     }
     for first in (0..QUORUM_SEEDS / QUORUM_SEEDS_PER_STEP).map(|step| seed + step * QUORUM_SEEDS_PER_STEP) {
-        let step = format!("quorum simulator, {QUORUM_SEEDS_PER_STEP} seeds from {first}");
-        let arguments = [format!("--first={first}"), format!("--seeds={QUORUM_SEEDS_PER_STEP}")];
-        steps.attempt(&step, || raft_sim::run(&arguments));
+        simulate_quorum(steps, first, QUORUM_SEEDS_PER_STEP);
     }
     Ok(())
 }
 
+fn simulate_quorum(steps: &mut Steps, first: u64, count: u64) {
+    let step = format!("quorum simulator, {count} seeds from {first}");
+    let arguments = [format!("--first={first}"), format!("--seeds={count}")];
+    steps.attempt(&step, || raft_sim::run(&arguments));
+}
+
 /// Runs one step, stores its standard output, and prints the lines that are not coverage counts.
 fn simulate(run: Option<&str>, first: u64, output: &Path) -> Result<()> {
-    let mut simulator = sim::command();
-    simulator.args(run.into_iter().flat_map(|run| ["--only", run]));
-    simulator.args([format!("--seed={first}"), format!("--seeds={SEEDS_PER_STEP}")]);
-    let result = command::execute(simulator.stdout(File::create(output)?));
+    let result = command::execute(simulator(run, first, SEEDS_PER_STEP).stdout(File::create(output)?));
     let text = fs::read_to_string(output)?;
     for line in text.lines().filter(|line| parse_count(line).is_none()) {
         println!("{line}");
     }
     result
+}
+
+fn simulator(run: Option<&str>, first: u64, count: u64) -> Command {
+    let mut simulator = sim::command();
+    simulator.args(run.into_iter().flat_map(|run| ["--only", run]));
+    simulator.args([format!("--seed={first}"), format!("--seeds={count}")]);
+    simulator
 }
 
 fn read_all(paths: &[PathBuf]) -> Result<String> {

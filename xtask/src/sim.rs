@@ -3,13 +3,17 @@
 
 use std::process::{Command, ExitCode};
 
+use anyhow::Result;
 use clap::Args;
 
+use crate::background::Background;
 use crate::{command, raft_sim};
 
 /// The environment variable that makes mimalloc keep freed memory for the next seed. Returning the memory to the kernel
 /// would cost a tenth of the run time.
 pub(crate) const KEEP_FREED_MEMORY: (&str, &str) = ("MIMALLOC_PURGE_DELAY", "-1");
+
+const SELECTION: [&str; 3] = ["--profile=sim", "--package=klamm-sim", "--features=simulator"];
 
 #[derive(Args)]
 pub(crate) struct Options {
@@ -45,7 +49,15 @@ pub(crate) fn run(options: &Options) -> ExitCode {
 /// Returns the command that builds the cluster simulator in its optimized profile and runs it.
 pub(crate) fn command() -> Command {
     let mut cargo = command::cargo();
-    cargo.args(["run", "--quiet", "--profile", "sim", "--package", "klamm-sim"]);
-    cargo.args(["--features", "simulator", "--"]).envs([KEEP_FREED_MEMORY]);
+    cargo.args(["run", "--quiet"]).args(SELECTION);
+    cargo.arg("--").envs([KEEP_FREED_MEMORY]);
     cargo
+}
+
+/// Starts the build that [`command()`] needs, at the lowest priority.
+pub(crate) fn start_build() -> Result<Background> {
+    Background::start(
+        "simulator-build",
+        Background::command("cargo").arg("build").args(SELECTION),
+    )
 }

@@ -28,10 +28,12 @@ use self::binary::Binary;
 pub(crate) use self::image::unpack as unpack_image;
 pub(crate) use self::toolchain::Toolchain;
 use crate::steps::Steps;
-use crate::{command, root, target};
+use crate::{command, lock, root, target};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const CHECKSUMS: &str = "SHA256SUMS";
+/// The name of the directory for intermediate files, and of its lock.
+const STAGING: &str = "dist-staging";
 
 #[derive(clap::Args, Default)]
 pub(crate) struct Options {
@@ -53,10 +55,22 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    pub(crate) fn for_release_check(resumes: bool) -> Self {
+    /// Selects all architectures. The commit's profile is reused, so that all parts of a release check test the same binary.
+    pub(crate) fn for_release_check() -> Self {
         Self {
-            reuses_profile: resumes,
+            reuses_profile: true,
             ..Self::default()
+        }
+    }
+
+    /// Selects only this machine's architecture.
+    pub(crate) fn native(self) -> Self {
+        let native = Architecture::ALL
+            .into_iter()
+            .filter(|architecture| architecture.is_native());
+        Self {
+            arch: native.collect(),
+            ..self
         }
     }
 }
@@ -103,7 +117,18 @@ pub(crate) fn chart_name() -> String {
     format!("klamm-{VERSION}.tgz")
 }
 
+/// Returns the binary of this machine's packages, and builds it unless an earlier run has done so for this commit.
+pub(crate) fn build_native_binary() -> Result<PathBuf> {
+    let native = Architecture::ALL
+        .into_iter()
+        .find(|architecture| architecture.is_native());
+    let native = native.context("no package exists for this machine's architecture")?;
+    let _lock = lock::acquire(STAGING)?;
+    training::build(&Toolchain::install(native)?, &Release::start()?, true)
+}
+
 pub(crate) fn run_steps(steps: &mut Steps, options: &Options) -> Result<()> {
+    let _lock = lock::acquire(STAGING)?;
     let release = Release::start()?;
     let is_selected = |package| options.only.is_empty() || options.only.contains(&package);
     if is_selected(Package::Kubernetes) {
@@ -187,7 +212,7 @@ impl Release {
             Ok(time) => time,
             Err(_) => git(&["log", "-1", "--format=%ct"])?,
         };
-        let staging = target().join("dist-staging");
+        let staging = target().join(STAGING);
         files::remove(&staging)?;
         let output = staging.join("output");
         fs::create_dir_all(&output)?;

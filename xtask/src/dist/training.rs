@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_resumed_build_reuses_the_latest_profile() {
+    fn a_build_reuses_the_latest_profile_only_on_request() {
         let home = target().join(format!("tmp/profiles-{}", std::process::id()));
         let used = [(true, "a"), (true, "b"), (false, "c"), (true, "d")].map(|(reuses, text)| {
             let create = || files::write(&home.join("new"), text).map(|()| home.join("new"));

@@ -14,6 +14,8 @@ use crate::steps::Steps;
 use crate::{command, compat};
 
 pub(crate) const VERSIONS: [&str; 2] = [DEFAULT, NEWEST];
+/// The versions with which a release check replaces every node of a cluster.
+pub(crate) const SWAP_VERSIONS: [&str; 2] = [NEWEST, KAFKA_3];
 const DEFAULT: &str = "4.3.1";
 const NEWEST: &str = "4.4.0";
 const KAFKA_3: &str = "3.9.1";
@@ -172,6 +174,8 @@ pub(super) enum Scope<'a> {
     /// The fixed list of continuous integration.
     Ci,
     Groups(&'a [Group]),
+    /// Every group, and the fault experiments.
+    Release,
 }
 
 impl Scope<'_> {
@@ -180,6 +184,7 @@ impl Scope<'_> {
         match self {
             Self::Ci => group == Safety,
             Self::Groups(groups) => groups.contains(&group),
+            Self::Release => true,
         }
     }
 
@@ -190,7 +195,7 @@ impl Scope<'_> {
     /// Returns whether the run includes a case that no table lists.
     fn contains_unlisted(self, name: &str) -> bool {
         let is_experiment = EXPERIMENTS.iter().any(|start| name.starts_with(start));
-        self.includes(Remaining) && name != UPGRADE && !is_experiment
+        self.includes(Remaining) && name != UPGRADE && (!is_experiment || matches!(self, Self::Release))
     }
 }
 
@@ -399,5 +404,6 @@ mod tests {
         };
         check(Scope::Ci, &[]);
         check(Scope::Groups(&[Remaining]), &["topics", "new-case"]);
+        check(Scope::Release, &["topics", "history-klamm", "new-case"]);
     }
 }

@@ -12,10 +12,10 @@ use std::path::Path;
 use anyhow::Result;
 use clap::ValueEnum;
 
-pub(crate) use self::cases::{Against, VERSIONS};
+pub(crate) use self::cases::{Against, SWAP_VERSIONS, VERSIONS};
 use self::cases::{Group, Scope, Selection};
 use crate::steps::Steps;
-use crate::{bench, command, compat, fuzz, lint, lock, optimized, target, test};
+use crate::{bench, command, compat, fuzz, lint, lock, optimized, sim, target, test};
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
@@ -69,6 +69,24 @@ fn run_steps(steps: &mut Steps, scope: Scope<'_>, options: &Options) -> Result<(
     if let Some(simulator) = simulator {
         steps.attempt("wait for the simulator's 200 seeds", || simulator.finish());
     }
+    Ok(())
+}
+
+/// Runs the short form of every case except the upgrade. The cases mostly wait, so clippy and the simulator's build use the idle
+/// time, and later parts of the release check reuse their output.
+pub(crate) fn run_short_cases(steps: &mut Steps, node: &Path) -> Result<()> {
+    let selection = Selection {
+        scope: Scope::Release,
+        node,
+    };
+    let simulator = sim::start_build()?;
+    let clippy = test::start_clippy()?;
+    steps.require("install Apache Kafka, clients and tools", || selection.install())?;
+    selection.run(steps);
+    selection.run_remaining(steps)?;
+    steps.attempt("wait for clippy", || clippy.finish());
+    check_gssapi(steps);
+    steps.attempt("wait for the simulator's build", || simulator.finish());
     Ok(())
 }
 
