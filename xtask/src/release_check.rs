@@ -9,7 +9,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 
 use crate::release_report::{self, ReleaseReport};
@@ -67,6 +67,10 @@ pub(crate) struct Options {
     #[arg(long, value_name = "EXPRESSION", num_args = 0..=1, default_missing_value = "")]
     #[arg(conflicts_with_all = ["seed", "only", "resume"])]
     packages: Option<String>,
+    /// Only record why a step failed before it passed
+    #[arg(long, num_args = 2, value_names = ["PART/STEP", "CAUSE"], action = clap::ArgAction::Set)]
+    #[arg(conflicts_with_all = ["seed", "only", "resume", "packages"])]
+    explain: Vec<String>,
 }
 
 /// The parts of the check. Each builds what it needs, so they can run separately, on different machines, or concurrently
@@ -111,6 +115,11 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     if let Some(expression) = &options.packages {
         return Steps::run(|steps| package_tests::run_steps(steps, expression));
     }
+    if let [step, cause] = options.explain.as_slice() {
+        let path =
+            release_report::current_path()?.context("cannot record a cause while there are uncommitted changes")?;
+        return ReleaseReport::new(path).record_cause(step, cause);
+    }
     let seed = options.seed.unwrap_or_else(fresh_seed);
     let print_seed = || eprintln!("== seed {seed}; to repeat this run, add --seed {seed}");
     let parts = match options.only.as_slice() {
@@ -135,11 +144,11 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         ensure!(failed.is_empty(), "these parts stopped early: {}", failed.join(", "));
         Ok(())
     });
-    result.and(print_pending_parts())
+    result.and(review_report())
 }
 
-/// Prints the parts that have not passed for this commit, in this run or any other.
-fn print_pending_parts() -> Result<()> {
+/// Prints the parts that have not passed for this commit, in this run or any other. Fails if a repeated step has no cause.
+fn review_report() -> Result<()> {
     let Some(report) = release_report::current_path()?.map(ReleaseReport::new) else {
         eprintln!("== no part counts as passed, because there are uncommitted changes");
         return Ok(());
@@ -167,6 +176,14 @@ fn print_pending_parts() -> Result<()> {
             long.join(",")
         );
     }
+    let unexplained = report.unexplained_steps()?;
+    for step in &unexplained {
+        eprintln!("== passed only when repeated: {step}");
+    }
+    ensure!(
+        unexplained.is_empty(),
+        "a repeated step has no cause; record it with `cargo xtask release-check --explain PART/STEP CAUSE`"
+    );
     Ok(())
 }
 

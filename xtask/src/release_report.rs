@@ -1,8 +1,8 @@
 //! The report of a commit's release checks, `target/release-check/COMMIT.json`. It lists the start and the result of
-//! every run of a part in order, and between them the result of each independent step. Only a success with the same seed
-//! resolves a failed or interrupted run.
+//! every run of a part in order, and between them the result of each step. Only a success with the same seed
+//! resolves a failed or interrupted run. A step that has passed after a failure also needs an entry with the cause.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::path::PathBuf;
 
@@ -57,6 +57,41 @@ impl ReleaseReport {
             seed,
             earlier,
         })
+    }
+
+    /// Returns the steps that have passed after a failure and have no recorded cause, each as `PART/STEP`.
+    pub(crate) fn unexplained_steps(&self) -> Result<BTreeSet<String>> {
+        let mut failed = BTreeSet::new();
+        let mut unexplained = BTreeSet::new();
+        for entry in self.read()? {
+            if let Some(name) = entry["repeated_step"].as_str() {
+                unexplained.remove(name);
+            } else if let Some((part, step)) = entry["part"].as_str().zip(entry["step"].as_str()) {
+                let name = format!("{part}/{step}");
+                let run = (name.clone(), entry["seed"].as_u64());
+                if entry["step_passed"] != true {
+                    failed.insert(run);
+                } else if failed.remove(&run) {
+                    unexplained.insert(name);
+                }
+            }
+        }
+        Ok(unexplained)
+    }
+
+    /// Records why one of the [unexplained steps](Self::unexplained_steps) had failed.
+    pub(crate) fn record_cause(&self, step: &str, cause: &str) -> Result<()> {
+        ensure!(
+            !cause.trim().is_empty(),
+            "the cause is empty; describe why the step failed"
+        );
+        let unexplained = self.unexplained_steps()?;
+        ensure!(
+            unexplained.contains(step),
+            "`{step}` is not among the steps that need a cause: {:?}",
+            Vec::from_iter(&unexplained)
+        );
+        self.append(json!({"repeated_step": step, "cause": cause}))
     }
 
     fn record_step(&self, part: &str, seed: u64, step: &str, has_passed: bool) -> Result<()> {
@@ -142,6 +177,28 @@ mod tests {
         assert_eq!(report.read().unwrap().len(), 6);
         fs::remove_file(&path).unwrap();
         assert_eq!(pending, [vec![], vec![2_u64, 3], vec![2], vec![9]]);
+    }
+
+    #[test]
+    fn a_step_needs_a_cause_each_time_it_passes_after_a_failure() {
+        let path = target().join(format!("tmp/release-causes-{}.json", std::process::id()));
+        let report = ReleaseReport::new(path.clone());
+        let check = |expected: &[&str]| assert_eq!(Vec::from_iter(report.unexplained_steps().unwrap()), expected);
+        for _ in 0..2 {
+            report.record_step("soak", 1, "load", false).unwrap();
+            report.record_step("fuzz", 1, "load", true).unwrap();
+            report.record_step("soak", 2, "load", true).unwrap();
+            check(&[]);
+            assert!(report.record_cause("soak/load", "it has not passed").is_err());
+            report.record_step("soak", 1, "load", true).unwrap();
+            report.record("soak", 1, &[], &Ok(())).unwrap();
+            assert!(report.record_cause("soak/load", " ").is_err());
+            check(&["soak/load"]);
+            report.record_cause("soak/load", "the disk was full").unwrap();
+            check(&[]);
+            assert_eq!(report.pending_seeds("soak", 9).unwrap(), [2]);
+        }
+        fs::remove_file(&path).unwrap();
     }
 
     #[test]

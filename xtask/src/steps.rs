@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-/// Remembers the results of independent steps across runs.
+/// Remembers the results of steps across runs.
 pub(crate) trait Journal: Send + Sync {
     /// Returns whether the step need not run again.
     fn has_passed(&self, step: &str) -> bool;
@@ -62,7 +62,7 @@ impl Steps {
         &self.outcomes
     }
 
-    /// Sets the journal for the following [attempts](Self::attempt). Required steps always run, because others use their output.
+    /// Sets the journal for the following steps. Required steps always run, because others use their output.
     pub(crate) fn set_journal(&mut self, journal: Option<Arc<dyn Journal>>) {
         self.journal = journal;
     }
@@ -89,6 +89,11 @@ impl Steps {
             duration,
             has_passed: result.is_ok(),
         });
+        if let Some(journal) = &self.journal
+            && let Err(e) = journal.record(name, result.is_ok())
+        {
+            eprintln!("xtask: {e:#}");
+        }
         result.with_context(|| format!("the step `{name}` failed"))
     }
 
@@ -98,12 +103,7 @@ impl Steps {
         if self.journal.as_ref().is_some_and(|journal| journal.has_passed(name)) {
             return self.skip(&format!("{name}, which has passed for this commit"));
         }
-        let result = self.require(name, step);
-        let recorded = self
-            .journal
-            .as_ref()
-            .map(|journal| journal.record(name, result.is_ok()));
-        for e in [result].into_iter().chain(recorded).filter_map(Result::err) {
+        if let Err(e) = self.require(name, step) {
             eprintln!("xtask: {e:#}");
         }
     }
@@ -150,7 +150,7 @@ mod tests {
         steps.attempt("second", || Ok(()));
         assert_eq!(
             recorded.try_iter().collect::<Vec<_>>(),
-            ["first: false", "second: true"]
+            ["old build: true", "first: false", "second: true"]
         );
     }
 }
