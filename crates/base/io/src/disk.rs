@@ -105,6 +105,15 @@ pub trait Disk: Send + Sync + Debug {
     }
 }
 
+impl dyn Disk {
+    /// Waits until a simulated disk no longer hangs under `dir`. Await it before a job whose calls would block on a real disk.
+    pub async fn wait_out_simulated_hang(&self, dir: &Path) {
+        while self.simulates_hang(dir) {
+            crate::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+    }
+}
+
 /// An open file; all access is positional, so one handle serves any number of readers.
 pub trait File: Send + Sync + Debug {
     /// Reads up to `buf.len()` bytes. Returns 0 at the end of the file.

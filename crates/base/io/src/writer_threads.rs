@@ -4,10 +4,9 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use crate::disk_threads::{Job, JobQueue};
-use crate::{Disk, DiskThreads, Io, TaskKind, Tasks, time};
+use crate::{Disk, DiskThreads, Io, TaskKind, Tasks};
 
 /// A handle to the threads, which start on demand and exit when it is dropped.
 #[derive(Debug)]
@@ -64,9 +63,7 @@ impl WriterThreads {
                 let dir = dir.clone();
                 tasks.spawn(TaskKind::LogFlush, async move {
                     delays.run(|| ()).await;
-                    while disk.simulates_hang(&dir) {
-                        time::sleep(SIMULATED_HANG_POLL_INTERVAL).await;
-                    }
+                    disk.wait_out_simulated_hang(&dir).await;
                     job();
                 });
             }
@@ -84,11 +81,11 @@ impl Drop for WriterThreads {
 
 /// The lowest limit on the number of threads. Each segment roll that waits for a sync occupies one.
 const THREADS_MIN: usize = 8;
-const SIMULATED_HANG_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 #[cfg(test)]
 mod tests {
     use std::sync::mpsc;
+    use std::time::Duration;
 
     use super::*;
 

@@ -12,7 +12,7 @@ use klamm_types::NodeId;
 use tokio::sync::Notify;
 
 use crate::log_settings;
-use crate::partition::{PartitionConfig, WorkQueues};
+use crate::partition::{Partition, PartitionConfig, WorkQueues};
 
 #[derive(Debug)]
 pub(crate) struct BrokerContext {
@@ -50,6 +50,17 @@ impl BrokerContext {
             node_id,
             config: ArcSwap::new(config),
         })
+    }
+
+    /// Runs a job that changes the files of `partition` on a disk thread. In the simulator, it waits while their disk hangs.
+    pub(crate) async fn run_on_disk_of<T: Send + 'static>(
+        &self,
+        partition: &Partition,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
+        let disk = partition.disk().clone();
+        disk.wait_out_simulated_hang(&self.io).await;
+        self.io.disk_threads.run(job).await
     }
 
     /// Runs `jobs` on the disk threads, and waits until they finish or a disk starts to hang. In that case they finish in

@@ -88,6 +88,10 @@ impl DiskGuard {
         self.writers.get().is_some_and(WriterThreads::simulates_hang)
     }
 
+    pub(crate) async fn wait_out_simulated_hang(&self, io: &Io) {
+        io.disk.wait_out_simulated_hang(self.log_dir.path()).await;
+    }
+
     /// Returns whether the thread that receives a write may run it.
     pub(crate) fn is_quick(&self) -> bool {
         !self.health.is_slow() && !self.simulates_hang()

@@ -260,6 +260,9 @@ impl LogOpener {
             let progress = progress.clone();
             running.push(self.context.io.tasks.spawn(TaskKind::LogRecovery, async move {
                 let io = opener.context.io.clone();
+                for opening in &chunk {
+                    opening.directory.disk_guard().wait_out_simulated_hang(&io).await;
+                }
                 let done = io.disk_threads.run(move || opener.open_chunk(chunk, &progress)).await;
                 opened.lock().extend(done);
             }));

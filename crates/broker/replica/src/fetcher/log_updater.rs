@@ -168,9 +168,7 @@ impl LogUpdater<'_> {
         let done = self
             .fetchers
             .context
-            .io
-            .disk_threads
-            .run(move || change(&changed))
+            .run_on_disk_of(partition, move || change(&changed))
             .await;
         match done {
             Ok(true) => Outcome::Truncated(pending),

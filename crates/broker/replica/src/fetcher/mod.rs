@@ -144,6 +144,7 @@ impl Fetchers {
                 time::sleep(DISK_POLL_INTERVAL).await;
                 continue;
             }
+            disk.wait_out_simulated_hang(&self.context.io).await;
             let checkpointer = self.checkpointer.clone();
             let write = move || checkpointer.try_checkpoint_logs(directory);
             if self.context.io.disk_threads.run(write).await {

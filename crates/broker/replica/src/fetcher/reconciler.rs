@@ -352,9 +352,7 @@ impl<'a> Attempt<'a> {
         match self
             .fetchers
             .context
-            .io
-            .disk_threads
-            .run(move || work(&partition))
+            .run_on_disk_of(self.partition, move || work(&partition))
             .await
         {
             // Retention or a topic deletion has removed the file.

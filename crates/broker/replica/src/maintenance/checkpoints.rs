@@ -190,6 +190,11 @@ impl Checkpointer {
                 .is_some_and(|directory| directory.is_stalled())
         };
         while !directories.is_empty() {
+            for directory in self.directories.all() {
+                if directories.contains(&directory.id()) {
+                    directory.disk_guard().wait_out_simulated_hang(io).await;
+                }
+            }
             let checkpointer = self.clone();
             let unwritten = io.disk_threads.run(move || checkpointer.checkpoint_log_starts()).await;
             directories.retain(|id| unwritten.contains(id));

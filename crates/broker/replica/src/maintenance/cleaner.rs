@@ -301,9 +301,7 @@ impl Cleaner {
         let target = partition.clone();
         let started = self
             .context
-            .io
-            .disk_threads
-            .run(move || cleaner.start_round(&target, &cleanable))
+            .run_on_disk_of(&partition, move || cleaner.start_round(&target, &cleanable))
             .await;
         let mut cleaning = match started {
             Some(Ok(cleaning)) => cleaning,
@@ -322,7 +320,7 @@ impl Cleaner {
                 let step = cleaner.clean_chunk(&target, &mut cleaning);
                 (cleaning, step)
             };
-            let (returned, step) = self.context.io.disk_threads.run(step).await;
+            let (returned, step) = self.context.run_on_disk_of(&partition, step).await;
             cleaning = returned;
             match step {
                 Ok(ChunkResult::Worked(bytes)) => {
@@ -408,7 +406,7 @@ impl Cleaner {
             cleaner.checkpointer.checkpoint_cleaned();
             cleaning
         };
-        let cleaning = self.context.io.disk_threads.run(finish).await;
+        let cleaning = self.context.run_on_disk_of(partition, finish).await;
         let (read, kept) = cleaning.bytes_read_and_retained;
         self.read_bytes.fetch_add(read, Ordering::Relaxed);
         self.kept_bytes.fetch_add(kept, Ordering::Relaxed);

@@ -70,6 +70,9 @@ impl LogDeleter {
         for id in ids {
             permits.push(self.permits[&id].acquire().await);
         }
+        for (log, _) in &logs {
+            self.context.io.disk.wait_out_simulated_hang(log.dir()).await;
+        }
         let deleter = self.clone();
         self.context
             .io

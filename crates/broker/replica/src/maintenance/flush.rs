@@ -28,7 +28,6 @@ use crate::directory::Directory;
 use crate::disk_guard::DiskGuard;
 use crate::failures::FailureHandler;
 use crate::partition::{FlushQueue, Partition, Work};
-use crate::sync_limit::SyncLimit;
 use crate::topic_table::TopicTable;
 
 /// Syncs logs to disk: periodically, after segment rolls, and in group commits.
@@ -140,18 +139,21 @@ impl Flusher {
         partitions: Vec<Arc<Partition>>,
         sync: fn(&Self, &Partition) -> T,
     ) -> Vec<T> {
-        let mut disks: BTreeMap<Uuid, (SyncLimit, Vec<_>)> = BTreeMap::new();
+        let mut disks: BTreeMap<Uuid, (Arc<DiskGuard>, Vec<_>)> = BTreeMap::new();
         for partition in partitions {
             let entry = disks.entry(partition.directory_id());
-            let (_, jobs) = entry.or_insert_with(|| (partition.disk().sync_limit().clone(), Vec::new()));
+            let (_, jobs) = entry.or_insert_with(|| (partition.disk().clone(), Vec::new()));
             let flusher = self.clone();
             jobs.push(move || sync(&flusher, &partition));
         }
         let mut running = Vec::new();
         let mut results = Vec::new();
-        for (limit, jobs) in disks.into_values() {
-            let threads = self.context.io.disk_threads.clone();
-            running.push(Box::pin(async move { limit.run_all(&threads, jobs).await }));
+        let io = &self.context.io;
+        for (disk, jobs) in disks.into_values() {
+            running.push(Box::pin(async move {
+                disk.wait_out_simulated_hang(io).await;
+                disk.sync_limit().run_all(&io.disk_threads, jobs).await
+            }));
         }
         poll_fn(|context| {
             running.retain_mut(|disk| {

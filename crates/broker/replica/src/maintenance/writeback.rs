@@ -66,6 +66,7 @@ impl WritebackPacer {
 
     async fn run(self: Arc<Self>, directory: Arc<Directory>) {
         loop {
+            directory.disk_guard().wait_out_simulated_hang(&self.context.io).await;
             let pacer = self.clone();
             let written = directory.clone();
             match self

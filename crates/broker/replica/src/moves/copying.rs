@@ -79,8 +79,10 @@ impl DirectoryMoves {
             return Step::End;
         };
         let moves = self.clone();
-        let moving = moving.clone();
-        self.context.io.disk_threads.run(move || moves.advance(&moving)).await
+        let advanced = moving.clone();
+        self.context
+            .run_on_disk_of(&moving.copy, move || moves.advance(&advanced))
+            .await
     }
 
     fn advance(&self, moving: &Arc<Move>) -> Step {

@@ -25,7 +25,10 @@ impl Quorum {
         let started_at = self.io.clock.monotonic();
         loop {
             let attempt = job.clone();
-            let done = self.io.disk_threads.run_for_quorum(move || attempt());
+            let done = async {
+                self.io.disk.wait_out_simulated_hang(&self.log_dir).await;
+                self.io.disk_threads.run_for_quorum(move || attempt()).await
+            };
             let outcome = report_if_slow(done, || {
                 warn!("the disk of the metadata log is too slow");
                 self.publish_disk_blocked(Some(started_at), false);

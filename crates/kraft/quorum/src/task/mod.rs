@@ -14,6 +14,7 @@ mod tests;
 mod voter_changes;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -42,6 +43,7 @@ pub struct Quorum {
     io: Io,
     raft: Raft,
     log: Arc<Mutex<MetadataLog>>,
+    log_dir: PathBuf,
     /// The last commit point that was passed to the log.
     stored_commit: Option<CommitPoint>,
     state_store: QuorumStateStore,
@@ -85,6 +87,7 @@ impl Quorum {
         });
         let (log, state_store, start) = opened.await?;
         let mut effects = Effects::new();
+        let log_dir = log.dir().to_owned();
         let log = Arc::new(Mutex::new(log));
         let metrics = RaftMetrics::register(io, &config.raft);
         let (peers, responses) = Peers::new(io, &scope, &config, log.clone());
@@ -108,6 +111,7 @@ impl Quorum {
             io: io.clone(),
             raft,
             log,
+            log_dir,
             stored_commit: None,
             state_store,
             peers,

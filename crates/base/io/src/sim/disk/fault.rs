@@ -59,8 +59,8 @@ pub enum FaultKind {
     BitFlip,
     /// The operation reports success and has no effect, as `syncfs` can when a write fails. Only for `SyncFileSystem`.
     Ignored,
-    /// Until the fault is cleared, [`crate::WriterThreads`] run no job and [`crate::Disk::simulates_hang`] returns `true`.
-    /// Other operations succeed.
+    /// Until the fault is cleared, [`crate::Disk::simulates_hang`] returns `true`, so the jobs for this disk do not start.
+    /// A call that is made anyway succeeds.
     Hang,
     /// The power goes off. The operation may or may not take effect.
     PowerOff,
