@@ -29,6 +29,7 @@ macro_rules! coverage {
 coverage! {
     Acked "batches acknowledged";
     SentWithoutAcks "batches sent with acks=0";
+    EnclosedWithoutAcks "acks=0 batches between two acknowledged batches of their connection";
     RecordsFetched "records fetched and compared";
     SessionFetch "fetches within a session";
     DeletedTopicFetched "fetches of topics that were deleted";

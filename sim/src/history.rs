@@ -94,6 +94,12 @@ pub enum Observation {
         base_offset: i64,
         acks: Acks,
     },
+    /// These values were sent with `acks=0` between the acknowledged values `before` and `after`, all on one connection.
+    Unacknowledged {
+        values: Vec<ValueId>,
+        before: ValueId,
+        after: ValueId,
+    },
     /// These values were rejected.
     Rejected { values: Vec<ValueId> },
     /// The records returned for a fetch at `from`, excluding any below that offset.

@@ -82,6 +82,11 @@ impl Link {
         self.last_responder
     }
 
+    /// Returns the current connection to `node`, which may be closed.
+    pub fn connection(&self, node: NodeId) -> Option<Connection> {
+        self.connections.get(&node).cloned()
+    }
+
     /// Sends a request once, using the highest common version up to `version_max`.
     pub async fn call<R: Request>(
         &mut self,

@@ -6,7 +6,10 @@ use klamm_io::sim::SimRandom;
 use super::produce::{self, ACKS_ALL, Batch, ProduceOutcome};
 use super::{pick, think};
 use crate::coverage::Coverage;
+use crate::history::Observation;
 use crate::link::Link;
+use crate::topics::LiveTopic;
+use crate::value::ValueId;
 use crate::world::World;
 
 pub async fn run(world: World, mut link: Link, random: SimRandom) {
@@ -16,17 +19,72 @@ pub async fn run(world: World, mut link: Link, random: SimRandom) {
         let Some((topic, partition)) = pick(&world, &random) else {
             continue;
         };
-        let key = world.history.open(&topic, partition);
+        let mut producer = Producer {
+            world: &world,
+            link: &mut link,
+            random: &random,
+            topic,
+            partition,
+        };
+        match random.below(8) {
+            0 => drop(producer.send_enclosed().await),
+            1 => drop(producer.send(0).await),
+            2 | 3 => drop(producer.send(1).await),
+            _ => drop(producer.send(ACKS_ALL).await),
+        }
+    }
+}
+
+struct Producer<'a> {
+    world: &'a World,
+    link: &'a mut Link,
+    random: &'a SimRandom,
+    topic: LiveTopic,
+    partition: i32,
+}
+
+impl Producer<'_> {
+    /// Sends one batch. Returns its values, unless it needs an acknowledgement and got none.
+    async fn send(&mut self, acks: i16) -> Option<Vec<ValueId>> {
+        let Self {
+            world,
+            random,
+            partition,
+            ..
+        } = *self;
+        let key = world.history.open(&self.topic, partition);
         let values = world.history.new_values(key, random.between(1, 5) as usize);
-        let batch = Batch::plain(&random, &values, world.swarm.wall(link.io()));
-        let acks = [0, 1, ACKS_ALL, ACKS_ALL][random.below(4) as usize];
+        let batch = Batch::plain(random, &values, world.swarm.wall(self.link.io()));
         let call = world.history.call();
-        let outcome = produce::call(&world, &mut link, &topic, partition, &batch, acks, &random).await;
-        produce::record_outcome(&world, &link, key, call, &values, acks, outcome);
+        let outcome = produce::call(world, self.link, &self.topic, partition, &batch, acks, random).await;
+        produce::record_outcome(world, self.link, key, call, &values, acks, outcome);
         match outcome {
             ProduceOutcome::Acked { .. } => world.counters.hit(Coverage::Acked),
             ProduceOutcome::Unknown(_) if acks == 0 => world.counters.hit(Coverage::SentWithoutAcks),
-            ProduceOutcome::Rejected(_) | ProduceOutcome::Unknown(_) => {}
+            ProduceOutcome::Rejected(_) | ProduceOutcome::Unknown(_) => return None,
         }
+        Some(values)
+    }
+
+    /// Sends an `acks=0` batch between two acknowledged ones. Returns `None` unless all three used one connection.
+    async fn send_enclosed(&mut self) -> Option<()> {
+        let history = &self.world.history;
+        let call = history.call();
+        let before = *self.send(1).await?.last()?;
+        let node = self.link.last_responder();
+        let connection = self.link.connection(node)?;
+        // A fault can start during this time.
+        think(self.random, self.world.swarm.think_ms_max).await;
+        let values = self.send(0).await?;
+        let destination = self.link.known_leader(self.topic.id, self.partition);
+        let after = *self.send(1).await?.first()?;
+        if destination != node || self.link.last_responder() != node || connection.is_closed() {
+            return None;
+        }
+        self.world.counters.hit(Coverage::EnclosedWithoutAcks);
+        let key = history.open(&self.topic, self.partition);
+        let observation = Observation::Unacknowledged { values, before, after };
+        history.record_response(self.link.name(), key, node, call, observation);
+        Some(())
     }
 }

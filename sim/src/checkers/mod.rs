@@ -30,6 +30,7 @@ pub mod replicas;
 pub mod share_reset;
 pub mod skipped;
 pub mod transactions;
+pub mod unacknowledged;
 pub mod undeleted;
 pub mod unseen;
 pub mod wait_reason;
@@ -50,6 +51,7 @@ const HISTORY_CHECKERS: &[(&str, Checker)] = &[
     ("inconsistent offsets", inconsistent_offsets::check),
     ("duplicate", duplicate::check),
     ("lost write", lost_write::check),
+    ("unacknowledged write", unacknowledged::check),
     ("replaced leader", replaced_leader::check),
     ("skipped", skipped::check),
     ("non-monotonic send", nonmonotonic_send::check),

@@ -105,7 +105,8 @@ impl<'a> PartitionHistory<'a> {
                         add_fact(*offset, *value, Acks::All, false);
                     }
                 }
-                Observation::Rejected { .. }
+                Observation::Unacknowledged { .. }
+                | Observation::Rejected { .. }
                 | Observation::OutOfRange { .. }
                 | Observation::ListedBounds { .. }
                 | Observation::FetchedBounds { .. }

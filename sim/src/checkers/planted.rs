@@ -168,6 +168,25 @@ fn a_fault_free_history_has_no_violations() {
 }
 
 #[test]
+fn an_acks_0_write_must_be_stored_between_its_acknowledged_neighbors() {
+    let sent = || {
+        script().record(Observation::Unacknowledged {
+            values: vec![1],
+            before: 0,
+            after: 2,
+        })
+    };
+    sent().full_read(0, 3, &[(0, 0), (1, 1), (2, 2)]).check(&[]);
+    sent().full_read(0, 1, &[(0, 0)]).check(&[]);
+    sent()
+        .full_read(0, 2, &[(0, 0), (1, 2)])
+        .check(&["unacknowledged write"]);
+    sent()
+        .full_read(0, 3, &[(0, 0), (1, 2), (2, 1)])
+        .check(&["unacknowledged write"]);
+}
+
+#[test]
 fn only_a_power_loss_may_lose_acknowledged_records() {
     let lost = ["lost write", "high watermark"];
     script().ack(0, &[0, 1]).full_read(0, 1, &[(0, 0)]).check(&lost);
