@@ -196,9 +196,8 @@ fn find_leftover(cluster: &Cluster) -> Option<String> {
 const CONVERGENCE_LIMIT: Duration = Duration::from_secs(180);
 const EXTENSION: Duration = Duration::from_secs(30);
 const EXTENDED_LIMIT_MAX: Duration = Duration::from_secs(600);
-/// Automatic leader rebalancing skips a broker for 16 minutes after its third incident. The 64 minutes after a fourth
-/// exceed the limit of a run.
-const ELECTION_WAIT_MAX: Duration = Duration::from_mins(16);
+/// Automatic leader rebalancing skips a broker for at most this time after an incident.
+const ELECTION_WAIT_MAX: Duration = Duration::from_mins(8);
 const PAUSE: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

@@ -27,6 +27,7 @@ const LEVELS: &[(&str, u8, bool)] = &[
     ("klamm-raft", 2, true),
     ("klamm-machine", 2, true),
     ("klamm-metadata", 2, true),
+    ("klamm-healing", 2, true),
     ("klamm-remote-metadata", 2, true),
     ("klamm-registry", 2, true),
     ("klamm-mirror", 2, true),
@@ -95,6 +96,7 @@ const SAME_LEVEL: &[(&str, &str)] = &[
     ("klamm-io", "klamm-types"),
     ("klamm-records", "klamm-protocol"),
     ("klamm-sasl", "klamm-config"),
+    ("klamm-healing", "klamm-metadata"),
     ("klamm-oauth", "klamm-http-client"),
 ];
 

@@ -24,15 +24,14 @@ use klamm_types::{BrokerEpoch, Offset, Uuid};
 use tokio::sync::mpsc;
 
 use crate::agent_server::AgentServer;
+use crate::blocked_threads;
 use crate::broker_listeners::{self, BrokerListeners};
 use crate::broker_metadata::MetadataSubscribers;
 use crate::broker_threads::BrokerThreads;
-use crate::broker_watchdog::BrokerWatchdog;
 use crate::directories::{self, LockedDirectory};
-use crate::isolation_monitor::IsolationMonitor;
 use crate::membership::{self, Incarnation};
 use crate::remote_storage;
-use crate::replication_monitor::ReplicationMonitor;
+use crate::self_healing;
 use crate::shared_server::SharedServer;
 use crate::start_error::StartError;
 
@@ -93,13 +92,14 @@ impl BrokerServer {
         let replicas = open_replicas(io, config, directories)?;
         let remote_logs = remote_storage::connect(shared, storage, &replicas)?;
         let (coordinators, share_partitions) = start_coordinators(shared, &replicas, &subscribers, &threads);
-        ReplicationMonitor::start(shared, &replicas, &session);
         let incarnation = Incarnation::new(io, &replicas, session.clone());
-        BrokerWatchdog::start(shared, &replicas, &session, &threads, &subscribers.assignments);
+        let assignments = subscribers.assignments.clone();
+        blocked_threads::start_watchdog(shared, &replicas);
         let fetcher_threads = background.enter(|| start_replication(shared, &replicas, incarnation.id))?;
         let applied = start_applying_metadata(io, config, &replicas, updates.replicas, subscribers, background);
         start_lease(shared, &session, &applied);
         let lifecycle = membership::register_broker(shared, &replicas, incarnation, &addresses, updates.lifecycle);
+        self_healing::start(shared, &replicas, &lifecycle, &threads, assignments);
         load_bar::show(&io.tasks, replicas.watch_loading(), lifecycle.watch());
         agent.inspect(|agent| agent.observe(&lifecycle, &replicas));
         let parts = BrokerParts {
@@ -126,7 +126,6 @@ impl BrokerServer {
         catch_up(&lifecycle, replicas.clone(), applied, background).await?;
         listeners.open(Apis::Broker(broker.clone())).await?;
         lifecycle.unfence().await.then_some(()).ok_or(StartError::Stopped)?;
-        IsolationMonitor::start(shared, &session);
         background.enter(|| remote_logs.iter().for_each(RemoteLogManager::start));
         background.enter(|| shared.start_mirroring(replicas.clone(), broker.mirrors.clone()));
         Ok(Self {
@@ -162,9 +161,10 @@ impl BrokerServer {
         let replicas = Arc::downgrade(&self.replicas);
         Box::new(move || {
             let has_hung_disk = !replicas.upgrade()?.hung_directories().is_empty();
-            session
+            let health = session.health();
+            health
                 .impairment()
-                .or(session.isolation())
+                .or(health.isolation())
                 .or(has_hung_disk.then_some("a log directory hangs"))
         })
     }

@@ -5,22 +5,20 @@
 
 mod address_prefetch;
 mod agent_server;
+mod blocked_threads;
 mod broker_listeners;
 mod broker_metadata;
 mod broker_server;
 mod broker_threads;
-mod broker_watchdog;
 mod controller_server;
 mod directories;
 mod http_server;
-mod isolation_monitor;
 mod membership;
 mod node;
-mod peer_health;
 mod properties;
 mod registry_listeners;
 mod remote_storage;
-mod replication_monitor;
+mod self_healing;
 mod shared_server;
 mod start_error;
 

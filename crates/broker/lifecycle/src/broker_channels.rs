@@ -3,14 +3,13 @@
 //! A connection belongs to one registration of its broker. It closes, and its requests fail, when the metadata shows that
 //! the broker is fenced or has registered again.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use klamm_client::{
-    BrokerSender, ClientError, Connection, ConnectionConfig, GroupPosition, HealthReport, ReadPosition,
-    UnreadByPosition, find_unread,
+    BrokerSender, ClientError, Connection, ConnectionConfig, GroupPosition, ReadPosition, UnreadByPosition, find_unread,
 };
 use klamm_io::{Io, LogRateLimiter, Monotonic, time};
 use klamm_protocol::Request;
@@ -89,36 +88,6 @@ impl BrokerChannels {
     /// Returns the current connection to a broker, for requests that must all reach the same process.
     pub async fn connection(&self, to: NodeId) -> Result<Connection, ClientError> {
         self.0.connection(to, 0).await
-    }
-
-    /// Queries `brokers` concurrently, and returns the health reports that arrive within `timeout`.
-    pub async fn query_health(&self, brokers: &BTreeSet<NodeId>, timeout: Duration) -> Vec<HealthReport> {
-        let request = HealthReport::request();
-        let mut queries = Vec::new();
-        for broker in brokers {
-            queries.push(time::timeout(timeout, self.send(*broker, &request)));
-        }
-        let results = join_all(queries).await;
-        results
-            .into_iter()
-            .filter_map(|result| HealthReport::of(&result.ok()?.ok()?))
-            .collect()
-    }
-
-    /// Queries `brokers` concurrently, and returns those that respond within `timeout` and report no problem with themselves or
-    /// a disk. A Kafka broker, which sends no report, is healthy if it responds.
-    pub async fn find_healthy(&self, brokers: &BTreeSet<NodeId>, timeout: Duration) -> BTreeSet<NodeId> {
-        let request = &HealthReport::request();
-        let query = |broker: &NodeId| {
-            let broker = *broker;
-            async move {
-                let response = time::timeout(timeout, self.send(broker, request)).await.ok()?.ok()?;
-                let report = HealthReport::of(&response).unwrap_or_default();
-                (!report.has_blocked_disk && report.impairment.is_none()).then_some(broker)
-            }
-        };
-        let queries: Vec<_> = brokers.iter().map(query).collect();
-        join_all(queries).await.into_iter().flatten().collect()
     }
 
     /// Returns the partition's leader and topic id from the latest metadata, or `None` if it has no leader.

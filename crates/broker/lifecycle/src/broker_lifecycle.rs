@@ -293,7 +293,7 @@ impl Lifecycle {
             }
             Some(epoch) => {
                 let is_running = self.state == BrokerState::Running;
-                let is_impaired = self.config.session.impairment().is_some();
+                let is_impaired = self.config.session.health().impairment().is_some();
                 let request = self.build_heartbeat(epoch, is_impaired);
                 let fallback = self.build_fallback(&request);
                 let resign_leadership = self.resign_leadership.clone();

@@ -5,15 +5,15 @@
 //! twice.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use klamm_healing::{BrokerHealth, LeaderLease, LeaseInput, TICK_INTERVAL};
 use klamm_io::{Io, Monotonic, TaskKind, time, watch};
 use klamm_quorum::QuorumStatus;
 use klamm_replica::Lease;
 use klamm_types::Offset;
-
-use crate::leader_lease::{LEASE_CHECK_INTERVAL, LeaderLease, LeaseInput};
+use parking_lot::Mutex;
 
 /// The broker's view of its session. Clones share it.
 #[derive(Clone, Debug)]
@@ -23,10 +23,7 @@ pub struct BrokerSession {
     controller_timeout_ms: Arc<AtomicU64>,
     expires_at: Arc<AtomicU64>,
     lease_expires_at: Arc<AtomicU64>,
-    is_hung: Arc<AtomicBool>,
-    is_unreachable: Arc<AtomicBool>,
-    is_demoted: Arc<AtomicBool>,
-    is_isolated: Arc<AtomicBool>,
+    health: Arc<Mutex<BrokerHealth>>,
     /// The time until which this broker counts as being in contact with the active controller.
     in_contact_until: Arc<AtomicU64>,
     /// The follower silence threshold that applies without that contact.
@@ -50,10 +47,7 @@ impl BrokerSession {
             controller_timeout_ms: Arc::default(),
             expires_at: Arc::new(AtomicU64::new(u64::MAX)),
             lease_expires_at: Arc::new(AtomicU64::new(u64::MAX)),
-            is_hung: Arc::default(),
-            is_unreachable: Arc::default(),
-            is_demoted: Arc::default(),
-            is_isolated: Arc::default(),
+            health: Arc::default(),
             in_contact_until: Arc::new(AtomicU64::new(u64::MAX)),
             fetch_period: timeout,
             quorum: None,
@@ -97,16 +91,33 @@ impl BrokerSession {
     /// Makes the broker's lease depend on its contact with the controller, which fences it after `silence_timeout`. `applied` is
     /// the offset of the last metadata record that the partitions reflect.
     pub fn start_lease(&self, io: &Io, silence_timeout: Duration, applied: watch::Receiver<Offset>) {
-        let lease = LeaderLease::new(io.clock.monotonic(), silence_timeout, self.timeout);
+        let lease = LeaderLease::new(
+            Duration::from_nanos(io.clock.monotonic().0),
+            silence_timeout,
+            self.timeout,
+        );
         let renewals = self.clone().renew_lease(io.clone(), lease, applied);
         io.tasks.child("leader-lease").spawn(TaskKind::IsrMaintenance, renewals);
     }
 
     async fn renew_lease(self, io: Io, mut lease: LeaderLease, applied: watch::Receiver<Offset>) {
         while let Some(quorum) = &self.quorum {
-            let input = LeaseInput::new(io.clock.monotonic(), &quorum.borrow(), *applied.borrow());
-            self.lease_expires_at.store(lease.check(input).0, Ordering::Relaxed);
-            time::sleep(LEASE_CHECK_INTERVAL).await;
+            let input = self.lease_input(io.clock.monotonic(), &quorum.borrow(), *applied.borrow());
+            let expires_at = Monotonic(0).plus(lease.check(input));
+            self.lease_expires_at.store(expires_at.0, Ordering::Relaxed);
+            time::sleep(TICK_INTERVAL).await;
+        }
+    }
+
+    fn lease_input(&self, now: Monotonic, quorum: &QuorumStatus, applied: Offset) -> LeaseInput {
+        let is_sole_voter = quorum.is_leader && quorum.voters.len() == 1;
+        LeaseInput {
+            now: Duration::from_nanos(now.0),
+            contacted_at: quorum.contacted_at.map(|at| Duration::from_nanos(at.0)),
+            log_end: quorum.end.offset,
+            applied,
+            is_metadata_frozen: is_sole_voter || quorum.lacks_majority(),
+            is_replaced: self.health().is_replaced,
         }
     }
 
@@ -145,50 +156,12 @@ impl BrokerSession {
         self.expires_at.store(RELINQUISHED, Ordering::Relaxed);
     }
 
-    /// Records whether a disk or a thread of this broker hangs. A hung broker requests to be fenced until it recovers.
-    pub fn set_hung(&self, is_hung: bool) {
-        self.is_hung.store(is_hung, Ordering::Relaxed);
+    pub fn health(&self) -> BrokerHealth {
+        *self.health.lock()
     }
 
-    pub fn is_hung(&self) -> bool {
-        self.is_hung.load(Ordering::Relaxed)
-    }
-
-    /// Records whether the followers cannot replicate from this broker, which then requests to be fenced.
-    pub fn set_unreachable(&self, is_unreachable: bool) {
-        self.is_unreachable.store(is_unreachable, Ordering::Relaxed);
-    }
-
-    /// Returns the reason why this broker cannot lead, or `None` if it can.
-    pub fn impairment(&self) -> Option<&'static str> {
-        if self.is_hung() {
-            return Some("a disk or a thread of this broker hangs");
-        }
-        let is_unreachable = self.is_unreachable.load(Ordering::Relaxed);
-        is_unreachable.then_some("the followers cannot replicate from this broker")
-    }
-
-    /// Records whether this broker has handed over its leaderships or failed its probes, and no probe has succeeded since.
-    pub fn set_demoted(&self, is_demoted: bool) {
-        self.is_demoted.store(is_demoted, Ordering::Relaxed);
-    }
-
-    /// Returns the reason why this broker's leaderships must not return yet, or `None` if they may.
-    pub fn demotion(&self) -> Option<&'static str> {
-        let is_demoted = self.is_demoted.load(Ordering::Relaxed);
-        is_demoted.then_some("other brokers have failed to reach this broker's inter-broker listener")
-    }
-
-    /// Records whether this broker reaches no other node. That requests no fencing, because a heartbeat that arrives
-    /// shows that the isolation has ended.
-    pub fn set_isolated(&self, is_isolated: bool) {
-        self.is_isolated.store(is_isolated, Ordering::Relaxed);
-    }
-
-    /// Describes this broker's isolation, or returns `None` if it is not isolated.
-    pub fn isolation(&self) -> Option<&'static str> {
-        let is_isolated = self.is_isolated.load(Ordering::Relaxed);
-        is_isolated.then_some("this broker reaches neither an active controller nor another broker")
+    pub fn set_health(&self, health: BrokerHealth) {
+        *self.health.lock() = health;
     }
 
     /// Returns the period of follower silence after which this broker must assume that a follower may have replaced it as

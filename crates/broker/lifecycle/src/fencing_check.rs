@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use klamm_client::{ClientError, software_version_request};
+use klamm_healing::PeerContact;
 use klamm_io::{Io, Monotonic, time};
 use klamm_protocol::messages::metadata_request::MetadataRequest;
 use klamm_quorum::MetadataCache;
@@ -25,15 +26,6 @@ pub struct FencingCheck {
     fenced_at: AtomicI64,
     /// The time of the last refresh. The mutex is held for the duration of a refresh.
     refreshed_at: tokio::sync::Mutex<Option<Monotonic>>,
-}
-
-/// The result of a request to another broker, ordered from worst to best.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum PeerContact {
-    Silent,
-    /// The connection was refused or the name does not exist: the broker is down, or a firewall rejects the connection.
-    Refused,
-    Responsive,
 }
 
 impl FencingCheck {

@@ -19,7 +19,6 @@ use crate::BrokerChannels;
 pub struct LargePacketCheck {
     node_id: NodeId,
     brokers: BrokerChannels,
-    stall_timeout: Duration,
     links: BTreeMap<NodeId, Link>,
     next_link: usize,
 }
@@ -40,19 +39,18 @@ enum Outcome {
 }
 
 impl LargePacketCheck {
-    pub fn new(node_id: NodeId, brokers: BrokerChannels, stall_timeout: Duration) -> Self {
+    pub fn new(node_id: NodeId, brokers: BrokerChannels) -> Self {
         Self {
             node_id,
             brokers,
-            stall_timeout,
             links: BTreeMap::new(),
             next_link: 0,
         }
     }
 
-    /// Returns the peers that exchange only small packets with this broker. Returns `None` if fewer than two do, or if a
-    /// large exchange succeeds. Without a fault, a call contacts one peer.
-    pub async fn run(&mut self, peers: &BTreeSet<NodeId>) -> Option<BTreeSet<NodeId>> {
+    /// Returns the peers that exchange only small packets with this broker for `timeout`. Returns `None` if there are fewer than
+    /// two peers, or if a large exchange succeeds. Without a fault, a call contacts one peer.
+    pub async fn run(&mut self, peers: &BTreeSet<NodeId>, timeout: Duration) -> Option<BTreeSet<NodeId>> {
         self.update_links(peers);
         if self.links.len() < 2 {
             return None;
@@ -62,7 +60,7 @@ impl LargePacketCheck {
         if link.responds_promptly().await {
             return None;
         }
-        let period = self.stall_timeout.saturating_sub(PROMPT_TIMEOUT).max(PROMPT_TIMEOUT);
+        let period = timeout.saturating_sub(PROMPT_TIMEOUT).max(PROMPT_TIMEOUT);
         let mut comparisons = Vec::new();
         for link in self.links.values_mut() {
             comparisons.push(link.compare_sizes(period));
@@ -77,7 +75,7 @@ impl LargePacketCheck {
                 Outcome::Inconclusive => {}
             }
         }
-        (affected.len() > 1).then_some(affected)
+        Some(affected)
     }
 
     fn update_links(&mut self, peers: &BTreeSet<NodeId>) {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use foldhash::quality::FixedState;
+use klamm_healing::DiskSample;
 use klamm_io::Disk;
 use klamm_log::{
     CleanShutdown, DirKind, LogDir, LogError, LogSnapshot, OffsetCheckpoint, Offsets, OpenState, partition_metadata,
@@ -146,6 +147,14 @@ impl Directory {
     /// Returns whether the disk has stopped responding. Takes no lock.
     pub fn is_hung(&self) -> bool {
         self.disk_guard.health().is_hung()
+    }
+
+    /// Measures the disk for self-healing. Takes no lock.
+    pub fn sample_disk(&self) -> DiskSample {
+        DiskSample {
+            hung_for: self.disk_guard.health().hung_for(),
+            is_stalled: self.is_stalled(),
+        }
     }
 
     /// Returns whether the disk has been hanging for so long that operators and their tools must know.

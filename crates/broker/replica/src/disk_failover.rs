@@ -3,16 +3,13 @@
 //! The broker assigns the replicas to the log directory's offline alias, and later to the directory again (KIP-858). Each check
 //! derives the assignments from the metadata, so lost requests are repeated.
 //!
-//! A replica leaves only if it is the outlier: at least half of its ISR must be on healthy brokers. Otherwise no other replica
-//! would do better, and the partition waits with its full redundancy (decision 37).
+//! Self-healing decides which disks are suspended, and [`HungReplica`] which of their replicas leave.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
-use klamm_config::SelfHealingConfig;
-use klamm_metadata::{MetadataImage, PartitionRegistration};
-use klamm_types::{NodeId, Uuid};
+use klamm_healing::{DiskOrders, DiskState, HungReplica, PlanResult, is_outlier_in_isr};
+use klamm_metadata::MetadataImage;
+use klamm_types::Uuid;
 
 use crate::context::BrokerContext;
 use crate::directory::Directory;
@@ -26,12 +23,8 @@ pub struct DiskFailover {
     context: Arc<BrokerContext>,
     table: Arc<TopicTable>,
     move_table: Arc<MoveTable>,
-    disks: Vec<(Arc<Directory>, Suspension)>,
-    timeout: Duration,
-    /// False if the operator's `replica.lag.time.max.ms` decides when a follower leaves the ISR.
-    suspends_followers: bool,
-    /// The other brokers that are known to have responsive disks.
-    healthy_peers: BTreeSet<NodeId>,
+    disks: Vec<Disk>,
+    orders: DiskOrders,
 }
 
 #[derive(Debug, Default)]
@@ -40,32 +33,17 @@ pub struct FailoverActions {
     pub suspensions: Vec<DirectoryAssignment>,
     /// The assignments that return replicas to their directories.
     pub assignments: Vec<DirectoryAssignment>,
-    /// Whether assignments have not moved all leaderships that have a successor, so that the whole broker must resign.
-    pub needs_fencing: bool,
+    pub result: PlanResult,
     /// The number of partitions that were compared with the metadata.
     pub checked_count: usize,
 }
 
-/// The failover state of one disk.
-#[derive(Debug, Default)]
-struct Suspension {
-    /// The number of checks without a stall that must pass before the suspension ends.
-    checks_left: u32,
-    /// The value of `checks_left` during a stall. It doubles with each suspension.
-    hold_checks: u32,
+#[derive(Debug)]
+struct Disk {
+    directory: Arc<Directory>,
     /// Whether the metadata may have replicas under the alias.
     has_aliases: bool,
     scan: Option<Scan>,
-    /// The number of consecutive checks during a hang at which this broker led a partition whose log it had not opened.
-    unopened_checks: u32,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
-    Hung,
-    /// The disk responds, but its suspension has not ended yet.
-    Recovering,
-    Resumed,
 }
 
 /// The inputs and the result of a search for the replicas of one disk that need an action.
@@ -73,34 +51,18 @@ enum Phase {
 struct Scan {
     image: MetadataImage,
     hosted_count: usize,
-    phase: Phase,
+    is_hung: bool,
     pending: Vec<Arc<Partition>>,
     leads_unopened: bool,
 }
 
 impl Scan {
-    fn is_current(&self, image: &MetadataImage, hosted_count: usize, phase: Phase) -> bool {
+    fn is_current(&self, image: &MetadataImage, hosted_count: usize, is_hung: bool) -> bool {
         self.hosted_count == hosted_count
-            && self.phase == phase
+            && self.is_hung == is_hung
             && self.image.topics.by_id.ptr_eq(&image.topics.by_id)
             && self.image.cluster.brokers.ptr_eq(&image.cluster.brokers)
             && self.image.configs.resources.ptr_eq(&image.configs.resources)
-    }
-}
-
-impl Suspension {
-    /// Records a check and returns whether the disk is suspended.
-    fn update(&mut self, has_timed_out: bool, is_stalled: bool) -> bool {
-        if has_timed_out && self.checks_left == 0 {
-            self.hold_checks = (self.hold_checks * 2).clamp(HOLD_CHECKS_MIN, HOLD_CHECKS_MAX);
-            self.has_aliases = true;
-        }
-        self.checks_left = if has_timed_out || (is_stalled && self.checks_left > 0) {
-            self.hold_checks
-        } else {
-            self.checks_left.saturating_sub(1)
-        };
-        self.checks_left > 0
     }
 }
 
@@ -110,54 +72,45 @@ impl DiskFailover {
         table: &Arc<TopicTable>,
         move_table: &Arc<MoveTable>,
         directories: &[Arc<Directory>],
-        timeout: Duration,
     ) -> Self {
+        let disks = directories.iter().map(|directory| Disk {
+            directory: directory.clone(),
+            has_aliases: false,
+            scan: None,
+        });
         Self {
             context: context.clone(),
             table: table.clone(),
             move_table: move_table.clone(),
-            disks: directories
-                .iter()
-                .map(|directory| (directory.clone(), Suspension::default()))
-                .collect(),
-            timeout,
-            suspends_followers: SelfHealingConfig::new(&context.config()).stall_timeout.is_some(),
-            healthy_peers: BTreeSet::new(),
+            disks: disks.collect(),
+            orders: DiskOrders::default(),
         }
     }
 
-    /// Sets the duration of a hang after which a disk is suspended.
-    pub fn set_timeout(&mut self, timeout: Duration) {
-        self.timeout = timeout;
-    }
-
-    /// Sets the other brokers that may take over. Until it is called, none may.
-    pub fn set_healthy_peers(&mut self, healthy_peers: BTreeSet<NodeId>) {
-        if self.healthy_peers != healthy_peers {
-            self.healthy_peers = healthy_peers;
-            self.disks.iter_mut().for_each(|(_, suspension)| suspension.scan = None);
+    /// Suspends and resumes disks. Afterwards, load the metadata and call [`Self::plan`].
+    pub fn set_orders(&mut self, orders: DiskOrders) {
+        assert_eq!(orders.disks.len(), self.disks.len(), "each disk must have a state");
+        if orders == self.orders {
+            return;
         }
-    }
-
-    /// Suspends and resumes disks. Call it once a second. If it returns `true`, load the metadata and call [`Self::plan`].
-    pub fn check_disks(&mut self) -> bool {
-        for (directory, suspension) in &mut self.disks {
-            let disk = directory.disk_guard();
-            let path = directory.log_dir().path().display();
-            let hung_for = disk.health().hung_for();
-            let has_timed_out = hung_for >= self.timeout && !self.healthy_peers.is_empty();
-            let is_suspended = suspension.update(has_timed_out, directory.is_stalled());
-            if is_suspended && !disk.is_suspended() {
+        for (disk, state) in self.disks.iter_mut().zip(&orders.disks) {
+            let guard = disk.directory.disk_guard();
+            let path = disk.directory.log_dir().path().display();
+            let is_suspended = *state != DiskState::InService;
+            if is_suspended && !guard.is_suspended() {
+                let hung_for = guard.health().hung_for();
                 tracing::error!(
                     ?hung_for,
                     "the disk of {path} hangs: other replicas take over; check the disk"
                 );
-            } else if !is_suspended && disk.is_suspended() {
+            } else if !is_suspended && guard.is_suspended() {
                 tracing::warn!("the disk of {path} responds again: its replicas can rejoin their ISRs");
             }
-            disk.set_suspended(is_suspended);
+            guard.set_suspended(is_suspended);
+            disk.has_aliases |= is_suspended;
+            disk.scan = None;
         }
-        self.disks.iter().any(|(_, suspension)| suspension.has_aliases)
+        self.orders = orders;
     }
 
     /// Compares the state of the disks with `image`. Visits all partitions only if one of the two has changed.
@@ -165,37 +118,29 @@ impl DiskFailover {
         let mut actions = FailoverActions::default();
         let hosted_count = self.table.partitions_count();
         let mut disks = std::mem::take(&mut self.disks);
-        for (directory, suspension) in disks.iter_mut().filter(|(_, suspension)| suspension.has_aliases) {
-            let disk = directory.disk_guard();
-            let phase = match (disk.is_suspended(), disk.health().has_overdue_job()) {
-                (true, true) => Phase::Hung,
-                (true, false) => Phase::Recovering,
-                (false, _) => Phase::Resumed,
+        for (disk, state) in disks
+            .iter_mut()
+            .zip(&self.orders.disks)
+            .filter(|(disk, _)| disk.has_aliases)
+        {
+            let is_suspended = *state != DiskState::InService;
+            let is_hung = is_suspended && disk.directory.disk_guard().health().has_overdue_job();
+            let (mut pending, leads_unopened) = match disk.scan.take() {
+                Some(scan) if scan.is_current(image, hosted_count, is_hung) => (scan.pending, scan.leads_unopened),
+                _ => (self.table.all(), is_hung && self.leads_unopened_partition(image)),
             };
-            let (mut pending, leads_unopened) = match suspension.scan.take() {
-                Some(scan) if scan.is_current(image, hosted_count, phase) => (scan.pending, scan.leads_unopened),
-                _ => (
-                    self.table.all(),
-                    phase == Phase::Hung && self.leads_unopened_partition(image),
-                ),
-            };
-            // An assignment cannot move such a partition, because its replica has no directory yet.
-            suspension.unopened_checks = if leads_unopened {
-                suspension.unopened_checks + 1
-            } else {
-                0
-            };
-            actions.needs_fencing |= suspension.unopened_checks > UNOPENED_CHECKS_MAX;
             actions.checked_count += pending.len();
             pending.retain(|partition| {
-                partition.disk().directory_id() == directory.id()
-                    && self.plan_replica(partition, phase, image, &mut actions)
+                partition.disk().directory_id() == disk.directory.id()
+                    && self.plan_replica(partition, *state, is_hung, image, &mut actions)
             });
-            suspension.has_aliases = phase != Phase::Resumed || !pending.is_empty();
-            suspension.scan = suspension.has_aliases.then(|| Scan {
+            disk.has_aliases = is_suspended || !pending.is_empty();
+            actions.result.has_offline_replicas |= disk.has_aliases;
+            actions.result.leads_unopened |= leads_unopened;
+            disk.scan = disk.has_aliases.then(|| Scan {
                 image: image.clone(),
                 hosted_count,
-                phase,
+                is_hung,
                 pending,
                 leads_unopened,
             });
@@ -204,96 +149,50 @@ impl DiskFailover {
         actions
     }
 
+    /// An assignment cannot move such a partition, because its replica has no directory yet.
     fn leads_unopened_partition(&self, image: &MetadataImage) -> bool {
         image.topics.iter().any(|topic| {
             topic.partitions.iter().any(|(id, registration)| {
                 registration.leader == self.context.node_id
-                    && self.is_outlier(registration)
+                    && is_outlier_in_isr(registration, &self.orders.healthy_peers)
                     && self.table.identified(topic.id, *id).is_none()
             })
         })
-    }
-
-    fn is_outlier(&self, registration: &PartitionRegistration) -> bool {
-        let healthy = registration
-            .isr
-            .iter()
-            .filter(|replica| self.healthy_peers.contains(replica));
-        2 * healthy.count() >= registration.isr.len()
     }
 
     /// Adds a replica's actions. Returns `false` if it needs none until the metadata or the state of its disk changes.
     fn plan_replica(
         &self,
         partition: &Partition,
-        phase: Phase,
+        disk: DiskState,
+        is_hung: bool,
         image: &MetadataImage,
         actions: &mut FailoverActions,
     ) -> bool {
         let Some(registration) = image.topics.partition(partition.topic_id(), partition.name().partition) else {
             return false;
         };
-        if phase == Phase::Hung {
-            return self.suspend_replica(partition, registration, image, actions);
-        }
-        let alias = partition.disk().directory_id().offline_alias();
-        let has_alias = registration.directory(self.context.node_id) == Some(alias);
-        let is_below_min_isr = || {
-            let (_, config) = self.context.settings(&partition.name().topic, image);
-            registration.isr.len() < config.in_sync_min.min(registration.replicas.len())
+        let (_, config) = self.context.settings(&partition.name().topic, image);
+        let replica = HungReplica {
+            node: self.context.node_id,
+            directory: partition.disk().directory_id(),
+            disk,
+            registration,
+            in_sync_min: config.in_sync_min,
+            allows_unclean_election: config.allows_unclean_election,
+            is_moving: self.move_table.copy_of(partition).is_some(),
         };
-        // An in-sync replica under the alias would be skipped in an election.
-        let is_in_isr = registration.isr.contains(&self.context.node_id);
-        let must_return = has_alias && (phase == Phase::Resumed || is_in_isr || is_below_min_isr());
-        if must_return {
+        if is_hung && let Some(remedy) = replica.remedy(&self.orders, image) {
+            actions.result.needs_fencing |= remedy.needs_fencing;
+            let suspension = assignment(partition, replica.directory.offline_alias());
+            actions.suspensions.extend(remedy.reports_offline.then_some(suspension));
+        } else if !is_hung && replica.must_return() {
             let directory = self.move_table.reported_directory(partition);
             actions.assignments.push(assignment(partition, directory));
-        }
-        must_return
-    }
-
-    fn suspend_replica(
-        &self,
-        partition: &Partition,
-        registration: &PartitionRegistration,
-        image: &MetadataImage,
-        actions: &mut FailoverActions,
-    ) -> bool {
-        let node = self.context.node_id;
-        let disk = partition.disk();
-        // A replica can rejoin the ISR while it is still assigned to an alias, but it cannot be elected.
-        let can_lead = |replica: NodeId| {
-            let known = image.cluster.broker(replica).zip(registration.directory(replica));
-            known.is_some_and(|(broker, directory)| broker.is_active() && broker.has_online_directory(directory))
-        };
-        let has_successor = registration
-            .isr
-            .iter()
-            .any(|replica| self.healthy_peers.contains(replica) && can_lead(*replica));
-        if !has_successor || !self.is_outlier(registration) || !registration.isr.contains(&node) {
+        } else {
             return false;
         }
-        let is_leader = registration.leader == node;
-        let (_, config) = self.context.settings(&partition.name().topic, image);
-        // A smaller ISR makes an unclean election at the next failure more likely. If the topic allows one, only the leader
-        // resigns, and only while every replica has all committed records.
-        let has_no_lagging_replica = registration.isr.len() == registration.replicas.len();
-        if config.allows_unclean_election && !(is_leader && has_no_lagging_replica) {
-            return false;
-        }
-        // During a move, the assignment identifies the valid copy after a crash.
-        let can_assign = image.metadata_version().supports_directory_assignment()
-            && registration.directory(node) != Some(Uuid::LOST_DIRECTORY)
-            && self.move_table.copy_of(partition).is_none();
-        let is_overdue = disk.health().hung_for() >= self.timeout + ASSIGNMENT_TIMEOUT;
-        actions.needs_fencing |= is_leader && (!can_assign || is_overdue);
-        let must_leave = is_leader || (self.suspends_followers && registration.isr.len() > config.in_sync_min);
-        if can_assign && must_leave {
-            actions
-                .suspensions
-                .push(assignment(partition, disk.directory_id().offline_alias()));
-        }
-        must_leave
+        true
     }
 }
 
@@ -302,26 +201,5 @@ fn assignment(partition: &Partition, directory: Uuid) -> DirectoryAssignment {
         topic_id: partition.topic_id(),
         partition: partition.name().partition,
         directory,
-    }
-}
-
-const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(4);
-const UNOPENED_CHECKS_MAX: u32 = 3;
-const HOLD_CHECKS_MIN: u32 = 3;
-const HOLD_CHECKS_MAX: u32 = 24;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_timeout_suspends_a_disk_and_each_suspension_lasts_longer() {
-        let mut suspension = Suspension::default();
-        for expected in [3, 6, 12, 24, 24] {
-            assert!((0..100).all(|_| !suspension.update(false, true)));
-            assert!(suspension.update(true, true));
-            assert!((0..100).all(|_| suspension.update(false, true)));
-            assert_eq!((1..100).find(|_| !suspension.update(false, false)), Some(expected));
-        }
     }
 }

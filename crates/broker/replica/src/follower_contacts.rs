@@ -2,15 +2,15 @@
 //!
 //! Recording a fetch takes no lock, and under load it rarely writes to shared memory.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use klamm_healing::FetchTiming;
 use klamm_io::Monotonic;
 use klamm_types::{BrokerEpoch, NodeId};
-use parking_lot::Mutex;
 
 use crate::partition::ActiveBrokers;
 
@@ -18,8 +18,6 @@ use crate::partition::ActiveBrokers;
 pub(crate) struct FollowerContacts {
     /// Replaced only at the first fetch of a broker incarnation.
     followers: ArcSwap<BTreeMap<NodeId, Arc<Contact>>>,
-    /// Only the periodic check takes this lock.
-    silence: Mutex<Silence>,
 }
 
 /// The fetch times of one broker incarnation, on their own cache lines.
@@ -32,25 +30,6 @@ struct Contact {
     /// The time until which the last late fetch counts as recent.
     late_until: AtomicU64,
     round_trip_ns: AtomicU64,
-}
-
-/// What the arrival times of a follower's fetches show.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct FetchTiming {
-    pub(crate) epoch: BrokerEpoch,
-    /// The time by which the next fetch is overdue.
-    pub(crate) overdue: Duration,
-    pub(crate) round_trip: Duration,
-}
-
-#[derive(Debug, Default)]
-struct Silence {
-    /// The number of checks since the last fetch at which all followers were overdue.
-    checks: u64,
-    /// The number of partitions that this broker led at the last check.
-    leaderships: usize,
-    /// The latest due time of any follower at the last check. A fetch that ends a silence advances it.
-    due_at: Option<Monotonic>,
 }
 
 impl FollowerContacts {
@@ -96,50 +75,19 @@ impl FollowerContacts {
         });
     }
 
-    /// Returns the active brokers whose current incarnation is known to run Klamm.
-    pub(crate) fn monitored(&self, active: &ActiveBrokers) -> BTreeSet<NodeId> {
-        let followers = self.followers.load();
-        let current = followers
-            .iter()
-            .filter(|(id, contact)| active.get(*id) == Some(&contact.epoch));
-        current.map(|(id, _)| *id).collect()
-    }
-
-    pub(crate) fn timings(&self, now: Monotonic) -> BTreeMap<NodeId, FetchTiming> {
-        let followers = self.followers.load();
-        followers
-            .iter()
-            .map(|(id, contact)| (*id, contact.timing(now)))
-            .collect()
-    }
-
-    /// Returns the followers that recently had a late fetch.
-    pub(crate) fn late(&self, now: Monotonic) -> BTreeSet<NodeId> {
-        let followers = self.followers.load();
-        let late = followers.iter().filter(|(_, contact)| contact.was_recently_late(now));
-        late.map(|(id, _)| *id).collect()
-    }
-
-    /// Counts one check, and returns the number of consecutive checks without any fetch. A change of `leaderships` restarts
-    /// the count, because the followers may have had nothing to fetch before.
-    pub(crate) fn count_silence(&self, now: Monotonic, leaderships: usize) -> u64 {
-        let followers = self.followers.load();
-        let due_at = followers.values().map(|contact| contact.due_at()).max();
-        let is_silent = followers.len() > 1 && leaderships > 0 && due_at < Some(now);
-        let mut silence = self.silence.lock();
-        let checks = if !is_silent || silence.leaderships != leaderships {
-            0
-        } else if silence.due_at == due_at {
-            silence.checks + 1
-        } else {
-            1
-        };
-        *silence = Silence {
-            checks,
-            leaderships,
-            due_at,
-        };
-        checks
+    pub(crate) fn timings(&self, now: Monotonic, active: &ActiveBrokers) -> BTreeMap<NodeId, FetchTiming> {
+        let mut timings = BTreeMap::new();
+        for (id, contact) in self.followers.load().iter() {
+            let timing = FetchTiming {
+                epoch: contact.epoch,
+                is_active: active.get(id) == Some(&contact.epoch),
+                overdue: contact.overdue(now),
+                was_late: contact.was_recently_late(now),
+                round_trip: contact.round_trip(),
+            };
+            timings.insert(*id, timing);
+        }
+        timings
     }
 }
 
@@ -159,18 +107,17 @@ impl Contact {
         Monotonic(self.due_at.load(Ordering::Relaxed))
     }
 
-    fn timing(&self, now: Monotonic) -> FetchTiming {
-        let round_trip = Duration::from_nanos(self.round_trip_ns.load(Ordering::Relaxed));
-        FetchTiming {
-            epoch: self.epoch,
-            overdue: now.since(self.due_at().plus(round_trip)),
-            round_trip,
-        }
+    fn round_trip(&self) -> Duration {
+        Duration::from_nanos(self.round_trip_ns.load(Ordering::Relaxed))
+    }
+
+    fn overdue(&self, now: Monotonic) -> Duration {
+        now.since(self.due_at().plus(self.round_trip()))
     }
 
     /// Returns whether the next fetch is late. After a long gap, the broker has probably stopped following this one.
     fn is_late(&self, now: Monotonic) -> bool {
-        (LATENESS_MIN..LATENESS_MEMORY).contains(&self.timing(now).overdue)
+        (LATENESS_MIN..LATENESS_MEMORY).contains(&self.overdue(now))
     }
 
     fn was_recently_late(&self, now: Monotonic) -> bool {
@@ -197,32 +144,21 @@ mod tests {
     }
 
     #[test]
-    fn silence_counts_only_while_all_fetches_are_overdue() {
-        let contacts = FollowerContacts::default();
-        fetch(&contacts, 2, 0);
-        fetch(&contacts, 3, 1);
-        let counts = [2, 3, 4, 60].map(|second| contacts.count_silence(at(second), 1));
-        assert_eq!(counts, [0, 0, 1, 2], "a pause of this process counts once");
-        fetch(&contacts, 2, 60);
-        assert_eq!(contacts.count_silence(at(63), 1), 1);
-        assert_eq!(contacts.count_silence(at(64), 2), 0);
-    }
-
-    #[test]
     fn a_late_fetch_is_remembered_for_a_limited_time() {
         let contacts = FollowerContacts::default();
         for (replica, second) in [(2, 0), (3, 0), (3, 2), (2, 3)] {
             fetch(&contacts, replica, second);
         }
-        assert_eq!(contacts.late(at(4)), BTreeSet::from([NodeId(2)]));
-        assert!(contacts.late(at(20)).is_empty());
+        for (second, expected) in [(4, [true, false]), (20, [false, false])] {
+            let timings = contacts.timings(at(second), &ActiveBrokers::new());
+            assert_eq!([2, 3].map(|id| timings[&NodeId(id)].was_late), expected);
+        }
     }
 
     #[test]
-    fn concurrent_fetches_need_no_lock_and_keep_the_latest_due_time() {
+    fn concurrent_fetches_keep_the_latest_due_time() {
         let contacts = &FollowerContacts::default();
         fetch(contacts, 0, 0);
-        let _check = contacts.silence.lock();
         std::thread::scope(|scope| {
             for thread in 0..4_i32 {
                 scope.spawn(move || {
@@ -237,7 +173,7 @@ mod tests {
         let expected: BTreeMap<_, _> = (0..=200)
             .map(|id| (NodeId(id), (BrokerEpoch(1), Duration::from_secs(1))))
             .collect();
-        let timings = contacts.timings(at(203)).into_iter();
+        let timings = contacts.timings(at(203), &ActiveBrokers::new()).into_iter();
         let overdue: BTreeMap<_, _> = timings
             .map(|(id, timing)| (id, (timing.epoch, timing.overdue)))
             .collect();

@@ -45,8 +45,8 @@ impl Controller {
             Err(error) => return reject(error.code),
         };
         let mut changes = AssignmentChanges::default();
-        let health = &self.sessions.health;
-        let may_suspend = !health.may_have_crashed_peer(now, broker.id, &self.image().cluster);
+        let arbiter = &self.sessions.arbiter;
+        let may_suspend = !arbiter.may_have_crashed_peer(now, broker.id, &self.image().cluster);
         let directories = request.directories.iter().map(|directory| DirectoryData {
             id: directory.id,
             topics: directory
@@ -61,7 +61,7 @@ impl Controller {
             ..Default::default()
         };
         if changes.ends_hang {
-            self.sessions.health.on_disk_recovery(now, NodeId(request.broker_id));
+            self.sessions.arbiter.on_disk_recovery(now, NodeId(request.broker_id));
         }
         let mut records = changes.directories;
         records.extend(changes.leaders);

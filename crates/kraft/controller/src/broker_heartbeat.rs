@@ -5,7 +5,8 @@
 //! its leaderships and then waits until all other brokers have read that change. Version 1 adds offline log directories
 //! (KIP-858), and version 2 adds cordoned ones (KIP-1066).
 
-use klamm_metadata::{BrokerRegistration, FORCE_FENCING_TAG, SESSION_TIMEOUT_TAG};
+use klamm_healing::Heartbeat;
+use klamm_metadata::{BrokerRegistration, FORCE_FENCING_TAG, SESSION_TIMEOUT_TAG, STAY_DEMOTED_TAG};
 use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use klamm_protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
@@ -54,7 +55,7 @@ impl Controller {
         let mut decision = Decision::new(records, ControllerResponse::BrokerHeartbeat(response));
         if let Some((remedy, symptom)) = failover.filter(|_| !decision.records.is_empty()) {
             let broker = NodeId(request.broker_id);
-            self.sessions.health.open_incident(now, broker, symptom);
+            self.sessions.arbiter.open_incident(now, broker, symptom);
             decision.events.push(ControllerEvent::EarlyFailover {
                 broker,
                 remedy,
@@ -64,8 +65,7 @@ impl Controller {
         decision
     }
 
-    /// Decides whether an unfenced broker loses its leaderships. Apache Kafka brokers never do, because they are not
-    /// monitored and request fencing only during startup.
+    /// Decides whether an unfenced broker loses its leaderships.
     fn choose_remedy(
         &self,
         now: Timestamp,
@@ -77,46 +77,13 @@ impl Controller {
         if self.broker_state(broker) != BrokerState::Unfenced || request.want_shut_down {
             return None;
         }
-        let health = &self.sessions.health;
-        let is_outlier = || health.is_outlier(now, id, &self.image().cluster);
-        let may_have_crashed_peer = || health.may_have_crashed_peer(now, id, &self.image().cluster);
-        if !request.want_fence {
-            let symptom = health.metadata_stall(id)?;
-            if self.prevents_unclean_election(id) || self.is_needed_for_min_isr(id) {
-                // The broker still serves the partitions that it knows.
-                return None;
-            }
-            return (is_outlier() && !may_have_crashed_peer()).then_some((Remedy::Fence, symptom));
-        }
-        if may_have_crashed_peer() {
-            // The broker repeats its request until the peer has sent a heartbeat or is fenced.
-            return None;
-        }
-        let remedy = if !health.can_be_demoted(now, id, context.next_offset) {
-            let mut fields = request.unknown_tagged_fields.iter();
-            let must_stay = if fields.any(|(tag, _)| *tag == FORCE_FENCING_TAG) {
-                self.prevents_unclean_election(id)
-            } else {
-                // A leader with stale metadata is better than no leader.
-                self.is_irreplaceable(id)
-            };
-            (!must_stay).then_some(Remedy::Fence)?
-        } else if !is_outlier() || self.reports_directory_failure(broker, request) {
-            // A directory failure changes the same partitions, so the request waits for the next heartbeat.
-            return None;
-        } else if self.is_irreplaceable(id) || self.is_needed_for_min_isr(id) {
-            Remedy::Demote
-        } else {
-            Remedy::Fence
+        let heartbeat = Heartbeat {
+            reports_directory_failure: self.reports_directory_failure(broker, request),
+            ..read_symptoms(request)
         };
-        Some((remedy, Symptom::FencingRequested))
-    }
-
-    /// Returns whether a fenced broker must stay fenced although it requests to be unfenced.
-    fn is_unstable(&self, now: Timestamp, broker: NodeId) -> bool {
-        let health = &self.sessions.health;
-        health.metadata_stall(broker).is_some()
-            || (health.is_flapping(now, broker) && !self.has_unwritable_partition(broker))
+        let is_needed = |dependence| self.is_needed(id, dependence);
+        let arbiter = &self.sessions.arbiter;
+        arbiter.judge_heartbeat(now, heartbeat, &self.image().cluster, context.next_offset, &is_needed)
     }
 
     fn try_heartbeat(
@@ -129,16 +96,18 @@ impl Controller {
         let registered_at = self.registration_offset(broker.id).unwrap_or(Offset::ZERO);
         let is_caught_up = request.current_metadata_offset >= registered_at.0;
         let current = self.broker_state(broker);
+        let is_needed = |dependence| self.is_needed(broker.id, dependence);
         // Do not unfence in a heartbeat that reports a new directory failure: the elections would still treat the
         // directory as online.
-        let may_unfence =
-            is_caught_up && !self.reports_directory_failure(broker, request) && !self.is_unstable(now, broker.id);
+        let may_unfence = is_caught_up
+            && !self.reports_directory_failure(broker, request)
+            && !self.sessions.arbiter.must_stay_fenced(now, broker.id, &is_needed);
         let next = match remedy {
             Some(Remedy::Fence) => BrokerState::Fenced,
             Some(Remedy::Demote) | None => self.next_broker_state(broker, current, request, may_unfence),
         };
         // Shrink the ISRs only once, because a replica that has rejoined since then works.
-        let shrinks_isrs = !self.sessions.health.has_open_incident(broker.id);
+        let shrinks_isrs = !self.sessions.arbiter.has_open_incident(broker.id);
         let mut records = match next {
             _ if remedy == Some(Remedy::Demote) => self.demote(broker.id, shrinks_isrs),
             _ if next == current => Vec::new(),
@@ -249,6 +218,19 @@ impl Controller {
             return Err(stale(message));
         }
         Ok(broker)
+    }
+}
+
+/// Reads the self-healing fields that do not depend on the broker's registration.
+pub(crate) fn read_symptoms(request: &BrokerHeartbeatRequest) -> Heartbeat {
+    let has_field = |wanted: u32| request.unknown_tagged_fields.iter().any(|(tag, _)| *tag == wanted);
+    Heartbeat {
+        broker: NodeId(request.broker_id),
+        metadata_offset: Offset(request.current_metadata_offset),
+        wants_fence: request.want_fence,
+        forces_fence: has_field(FORCE_FENCING_TAG),
+        is_demoted: has_field(STAY_DEMOTED_TAG),
+        reports_directory_failure: false,
     }
 }
 

@@ -198,7 +198,7 @@ impl Controller {
     fn update_soft_state(&mut self, now: Timestamp, request: &ControllerRequest) {
         let is_log_committed = self.history.is_empty();
         self.sessions
-            .health
+            .arbiter
             .observe(now, is_log_committed, &self.state.image.cluster);
         match &request.call {
             ControllerCall::BrokerHeartbeat(heartbeat) => {

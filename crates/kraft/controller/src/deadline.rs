@@ -4,6 +4,7 @@
 //! Each decision runs one task, so that every task sees the effects of the previous one. The deadline stays in the past
 //! until all due tasks have run.
 
+use klamm_healing::Dependence;
 use klamm_machine::Outcome;
 use klamm_metadata::BrokerRegistration;
 use klamm_protocol::MetadataRecord;
@@ -14,7 +15,7 @@ use crate::controller::Decision;
 use crate::delegation_tokens::{DelegationTokens, REMOVALS_MAX};
 use crate::leadership::partitions_of;
 use crate::partition_change::Election;
-use crate::{Controller, ControllerConfig, ControllerEvent, ControllerResponse, Remedy, Symptom};
+use crate::{Controller, ControllerConfig, ControllerEvent, ControllerResponse, Remedy};
 
 /// The next due times of the periodic tasks, other than broker session expiry.
 #[derive(Clone, Default)]
@@ -92,23 +93,24 @@ impl Controller {
         if self.sessions.has_timed_out(now, broker.id, broker.epoch) {
             return Outcome::new(self.fence(broker.id, broker.epoch), ControllerResponse::Deadline);
         }
-        let silence = self.sessions.health.silence(broker.id);
-        if let Some(symptom) = silence {
-            self.sessions.health.open_incident(now, broker.id, symptom);
-        }
-        let (remedy, records) = if self.is_needed_for_min_isr(broker.id) {
-            self.sessions.mark_demoted(broker.id, broker.epoch);
-            (Remedy::Demote, self.demote(broker.id, true))
-        } else {
-            self.sessions.mark_fenced_by_disconnect(broker.id, broker.epoch);
-            self.timers.unclean_election_at = Some(now.plus_ms(self.config.session_timeout_ms));
-            (Remedy::Fence, self.fence(broker.id, broker.epoch))
+        let is_needed = self.is_needed(broker.id, Dependence::MinIsr);
+        let (remedy, symptom) = self.sessions.arbiter.judge_absence(now, broker.id, is_needed);
+        let records = match remedy {
+            Remedy::Demote => {
+                self.sessions.mark_demoted(broker.id, broker.epoch);
+                self.demote(broker.id, true)
+            }
+            Remedy::Fence => {
+                self.sessions.mark_fenced_by_disconnect(broker.id, broker.epoch);
+                self.timers.unclean_election_at = Some(now.plus_ms(self.config.session_timeout_ms));
+                self.fence(broker.id, broker.epoch)
+            }
         };
         let mut decision = Decision::new(records, ControllerResponse::Deadline);
         decision.events.push(ControllerEvent::EarlyFailover {
             broker: broker.id,
             remedy,
-            symptom: silence.unwrap_or(Symptom::Disconnected),
+            symptom,
         });
         decision
     }
@@ -132,7 +134,7 @@ impl Controller {
             let is_unnecessary = match election {
                 Election::Unclean => partition.has_leader(),
                 Election::Preferred | Election::Online => {
-                    let is_on_probation = |preferred: &NodeId| self.sessions.health.is_on_probation(now, *preferred);
+                    let is_on_probation = |preferred: &NodeId| self.sessions.arbiter.is_on_probation(now, *preferred);
                     partition.has_preferred_leader() || partition.replicas.first().is_some_and(is_on_probation)
                 }
             };

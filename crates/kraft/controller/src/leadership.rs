@@ -1,6 +1,7 @@
 //! Leader and ISR changes caused by broker events: fencing, unfencing, controlled shutdown, registration and log
 //! directory failure.
 
+use klamm_healing::Dependence;
 use klamm_metadata::{
     BrokerRegistration, ClusterImage, ConfigResource, PartitionRegistration, ResourceType, TopicImage,
 };
@@ -186,15 +187,25 @@ impl Controller {
             .any(|partition| partition.leader == broker)
     }
 
+    /// Returns whether any partition depends on the broker in this way.
+    pub(crate) fn is_needed(&self, broker: NodeId, dependence: Dependence) -> bool {
+        match dependence {
+            Dependence::OnlyLeader => self.is_irreplaceable(broker),
+            Dependence::OnlyInSyncReplica => self.prevents_unclean_election(broker),
+            Dependence::MinIsr => self.is_needed_for_min_isr(broker),
+            Dependence::UnwritablePartition => self.has_unwritable_partition(broker),
+        }
+    }
+
     /// Whether the broker leads a partition that no other in-sync replica could lead.
-    pub(crate) fn is_irreplaceable(&self, broker: NodeId) -> bool {
+    fn is_irreplaceable(&self, broker: NodeId) -> bool {
         partitions_of(self.image().topics.iter())
             .any(|(_, _, partition)| partition.leader == broker && !self.has_successor(partition))
     }
 
     /// Returns whether fencing the broker would leave a partition with only out-of-sync candidates. The topic's settings are
     /// irrelevant, because the properties file of a later controller may enable unclean elections.
-    pub(crate) fn prevents_unclean_election(&self, broker: NodeId) -> bool {
+    fn prevents_unclean_election(&self, broker: NodeId) -> bool {
         partitions_of(self.image().topics.iter()).any(|(_, _, partition)| {
             partition.leader == broker && partition.replicas.len() > 1 && !self.has_successor(partition)
         })
@@ -218,7 +229,7 @@ impl Controller {
     }
 
     /// Returns whether fencing the broker would take an ISR that has other members below its minimum.
-    pub(crate) fn is_needed_for_min_isr(&self, broker: NodeId) -> bool {
+    fn is_needed_for_min_isr(&self, broker: NodeId) -> bool {
         self.image().topics.iter().any(|topic| {
             let min_isr = self.effective_min_isr(topic);
             let mut partitions = topic.partitions.values();
@@ -227,7 +238,7 @@ impl Controller {
     }
 
     /// Returns whether the broker has a replica of a partition that accepts no `acks=all` writes.
-    pub(crate) fn has_unwritable_partition(&self, broker: NodeId) -> bool {
+    fn has_unwritable_partition(&self, broker: NodeId) -> bool {
         self.image().topics.iter().any(|topic| {
             let min_isr = self.effective_min_isr(topic);
             topic.partitions.values().any(|partition| {

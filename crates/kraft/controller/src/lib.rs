@@ -30,7 +30,6 @@ mod delete_topics;
 mod elect_leaders;
 mod error;
 mod event;
-mod health;
 mod leadership;
 mod lost_replica_candidates;
 mod mutation_quotas;
@@ -50,7 +49,8 @@ pub use config_schema::ConfigSchema;
 pub use controller::{Controller, ControllerConfig};
 pub use delegation_tokens::DELEGATION_TOKENS_MAX;
 pub use error::ApiError;
-pub use event::{ControllerEvent, Remedy, Symptom};
+pub use event::ControllerEvent;
+pub use klamm_healing::{Remedy, Symptom};
 pub use placement::{UsableBroker, place};
 pub use random::Random;
 pub use request::{

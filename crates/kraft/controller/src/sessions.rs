@@ -4,26 +4,27 @@
 //! broker loses its last connection to this controller, because the kernel closes the sockets of a crashed process. In
 //! that case only a heartbeat or a new connection within `klamm.failure.detection.grace.ms` keeps it alive. If the
 //! broker turns out to be alive after it was fenced this way, its disconnects do not expire its session for a while.
-//! The session of a Klamm broker also expires early if [`ClusterHealth`] finds the broker silent.
+//! The session of a Klamm broker also expires early if the [`Arbiter`] finds the broker silent.
 //!
 //! Sessions are not in the metadata log. A newly active controller gives every unfenced broker a full session timeout
 //! to send a heartbeat, and every fenced broker the same time to return before an unclean election replaces it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use klamm_healing::Arbiter;
 use klamm_metadata::{BrokerRegistration, ClusterImage};
 use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use klamm_types::{BrokerEpoch, NodeId, Offset, Timestamp};
 
 use crate::ControllerConfig;
-use crate::health::ClusterHealth;
+use crate::broker_heartbeat::read_symptoms;
 use crate::request::{Connectivity, ConnectivityChange};
 
 #[derive(Clone, Debug)]
 pub(crate) struct BrokerSessions {
     own_id: NodeId,
-    pub(crate) health: ClusterHealth,
+    pub(crate) arbiter: Arbiter,
     timeout_ms: i64,
     /// `klamm.failure.detection.grace.ms`
     grace_ms: i64,
@@ -113,7 +114,7 @@ impl BrokerSessions {
     pub(crate) fn new(config: &ControllerConfig) -> Self {
         Self {
             own_id: config.node_id,
-            health: ClusterHealth::new(config),
+            arbiter: Arbiter::new(config.node_id, config.self_healing, config.session_timeout_ms),
             timeout_ms: config.session_timeout_ms,
             grace_ms: config.failure_detection_grace_ms,
             sessions: BTreeMap::new(),
@@ -125,7 +126,7 @@ impl BrokerSessions {
     }
 
     pub(crate) fn clear(&mut self) {
-        self.health.clear();
+        self.arbiter.clear();
         self.sessions.clear();
         self.metadata_offsets.clear();
         self.shutdown_offsets.clear();
@@ -153,7 +154,8 @@ impl BrokerSessions {
         let broker = NodeId(heartbeat.broker_id);
         let incarnation = (broker, BrokerEpoch(heartbeat.broker_epoch));
         if let Some(current) = cluster.broker(broker).filter(|current| current.epoch == incarnation.1) {
-            self.health.on_heartbeat(now, heartbeat, current.is_fenced);
+            self.arbiter
+                .on_heartbeat(now, read_symptoms(heartbeat), current.is_fenced);
         }
         let is_reconnecting = self
             .sessions
@@ -181,7 +183,7 @@ impl BrokerSessions {
         } else {
             self.stale_brokers.remove(&broker);
         }
-        if self.health.is_unreachable(heartbeat) {
+        if self.arbiter.is_unreachable(read_symptoms(heartbeat)) {
             self.unreachable_brokers.insert(broker);
         } else {
             self.unreachable_brokers.remove(&broker);
@@ -199,8 +201,8 @@ impl BrokerSessions {
             return;
         };
         match change.connectivity {
-            Connectivity::Fetching => self.health.on_fetch(now, broker.id),
-            Connectivity::Replaced => self.health.on_replaced(broker.id),
+            Connectivity::Fetching => self.arbiter.on_fetch(now, broker.id),
+            Connectivity::Replaced => self.arbiter.on_replaced(broker.id),
             Connectivity::Connected | Connectivity::Disconnected | Connectivity::Unreachable => {}
         }
         let grace_ms = match change.connectivity {
@@ -297,7 +299,7 @@ impl BrokerSessions {
             }
             let expires_at = session.expires_at(self.timeout_ms);
             // The rules for disconnects have their own grace period and backoff.
-            let silent_at = self.health.silent_at(broker).filter(|_| !session.is_disconnected);
+            let silent_at = self.arbiter.silent_at(broker).filter(|_| !session.is_disconnected);
             silent_at.map_or(expires_at, |at| at.min(expires_at))
         };
         self.unfenced_sessions(cluster)
@@ -369,7 +371,7 @@ impl BrokerSessions {
     }
 
     fn remove_broker(&mut self, broker: NodeId) {
-        self.health.remove(broker);
+        self.arbiter.remove(broker);
         self.metadata_offsets.remove(&broker);
         self.shutdown_offsets.remove(&broker);
         self.stale_brokers.remove(&broker);

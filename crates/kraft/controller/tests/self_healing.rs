@@ -206,13 +206,28 @@ fn leadership_returns_later_after_each_incident() {
         "min.insync.replicas=3\nleader.imbalance.check.interval.seconds=1",
     );
     cluster.create("t", 3, 3);
-    for probation_ms in [60_000, 240_000] {
+    for probation_ms in [60_000, 120_000] {
         request_fencing(&mut cluster, 2);
         run(&mut cluster, probation_ms, &[1, 2, 3]);
         assert!(!leads(&cluster, 2, "t"));
         run(&mut cluster, 2_000, &[1, 2, 3]);
         assert!(leads(&cluster, 2, "t"));
     }
+}
+
+#[test]
+fn two_symptoms_of_one_network_partition_are_one_incident() {
+    let mut cluster = start(
+        &[1, 2, 3],
+        "min.insync.replicas=3\nleader.imbalance.check.interval.seconds=1",
+    );
+    cluster.create("t", 3, 3);
+    run(&mut cluster, 3_000, &[1, 3]);
+    run(&mut cluster, 2_000, &[1, 2, 3]);
+    cluster.create("later", 3, 3);
+    assert!(!leads(&cluster, 2, "t") && !request_fencing(&mut cluster, 2).is_empty());
+    run(&mut cluster, 62_000, &[1, 2, 3]);
+    assert!(leads(&cluster, 2, "t"));
 }
 
 #[test]

@@ -263,7 +263,7 @@ mod tests {
     #[test]
     fn a_module_is_listed_only_under_its_logger_name() {
         for (target, logger) in [
-            ("klamm_node::broker_watchdog", "klamm::broker_watchdog"),
+            ("klamm_node::self_healing", "klamm::self_healing"),
             ("klamm_launcher::container", "klamm::container"),
             ("klamm_logging", "klamm::logging"),
             ("klamm_logging::writers", "klamm::logging::writers"),

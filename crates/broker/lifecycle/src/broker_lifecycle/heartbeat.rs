@@ -19,7 +19,7 @@ impl Lifecycle {
             self.config.session.relinquish();
         }
         let mut unknown_tagged_fields = UnknownTaggedFields::new();
-        if self.config.session.demotion().is_some() {
+        if self.config.session.health().is_demoted {
             unknown_tagged_fields.push((STAY_DEMOTED_TAG, Default::default()));
         }
         if reports_impairment && self.would_miss_demotion() {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use klamm_builders::metadata_records;
 use klamm_client::ConnectionConfig;
+use klamm_healing::BrokerHealth;
 use klamm_io::sim::{self, SimHost, Simulation};
 use klamm_metadata::{FORCE_FENCING_TAG, METADATA_VERSION, MetadataDelta, MetadataImage, MetadataVersion};
 use klamm_protocol::MetadataRecord;
@@ -469,7 +470,10 @@ fn a_hung_broker_is_fenced_until_it_recovers() {
         let (fixture, _hosts) = Fixture::start_unfenced(&simulation).await;
         assert_eq!(fixture.session.longest_timeout(), Duration::from_secs(30));
         for is_hung in [true, false] {
-            fixture.session.set_hung(is_hung);
+            fixture.session.set_health(BrokerHealth {
+                is_hung,
+                ..Default::default()
+            });
             time::sleep(Duration::from_secs(3)).await;
             let script = fixture.script.lock();
             let heartbeat = script.heartbeats.last().unwrap();
@@ -511,7 +515,10 @@ fn a_hung_broker_keeps_its_session_and_leaves_fencing_to_a_klamm_controller() {
             fixture.script.lock().is_kafka = is_kafka;
             fixture.script.lock().declines_fencing = true;
             fixture.script.lock().heartbeats.clear();
-            fixture.session.set_hung(true);
+            fixture.session.set_health(BrokerHealth {
+                is_hung: true,
+                ..Default::default()
+            });
             time::sleep(fixture.session.timeout()).await;
             let script = fixture.script.lock();
             assert!(script.heartbeats.len() >= 4);

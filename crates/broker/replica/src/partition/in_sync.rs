@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use klamm_healing::{FollowerSample, LagSample};
 use klamm_io::Monotonic;
 use klamm_types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, PartitionId, Uuid};
 
@@ -10,8 +11,6 @@ use super::{
     FetchClock, FetchEffect, IdleFetch, LogEnds, Partition, PartitionError, ReadFrom, ReadRequest, ReplicaFetch, State,
     read,
 };
-use crate::follower_delays::LagSample;
-use crate::follower_stalls::FollowerSample;
 use crate::waiting::{Event, Events};
 
 /// Brokers that are neither fenced nor shutting down, with their epochs.

@@ -30,6 +30,7 @@ use crate::disk_failover::DiskFailover;
 use crate::failures::FailureHandler;
 use crate::fetcher::Fetchers;
 use crate::fetcher_table::FetcherTable;
+use crate::follower_monitor::FollowerMonitor;
 use crate::isr::IsrTracker;
 use crate::loading::LoadingStatus;
 use crate::log_directories::LogDirectories;
@@ -279,15 +280,17 @@ impl ReplicaManager {
         start_disk_watchdogs(&self.context, self.directories.all(), tasks);
     }
 
-    /// Creates the broker's only [`DiskFailover`], which suspends a disk once a write has been overdue for `timeout`.
-    pub fn disk_failover(&self, timeout: Duration) -> DiskFailover {
-        DiskFailover::new(
-            &self.context,
-            &self.table,
-            &self.move_table,
-            self.directories.all(),
-            timeout,
-        )
+    /// Creates the broker's only [`DiskFailover`].
+    pub fn disk_failover(&self) -> DiskFailover {
+        DiskFailover::new(&self.context, &self.table, &self.move_table, self.directories.all())
+    }
+
+    pub fn follower_monitor(&self) -> FollowerMonitor {
+        FollowerMonitor {
+            context: self.context.clone(),
+            table: self.table.clone(),
+            isr: self.isr.clone(),
+        }
     }
 
     /// Returns the duration of the longest current hang of a disk, or zero if no disk hangs. Takes no lock.

@@ -1,5 +1,6 @@
 //! Tests which replicas of a hung disk are reported to the controller.
 
+use klamm_healing::{DiskOrders, DiskState};
 use klamm_replica::DiskFailover;
 use klamm_types::NodeId;
 
@@ -22,9 +23,7 @@ fn only_the_replicated_partitions_of_a_hung_disk_are_suspended_until_it_returns(
         let after = broker.change(&replicated[..1], &assigned_to(alias)).into_image();
         let failover = failover(&broker, &[98, 99]);
         let reports = |image: &MetadataImage, directory| {
-            let mut failover = failover.lock();
-            failover.check_disks();
-            let actions = failover.plan(image);
+            let actions = failover.lock().plan(image);
             let planned = actions.suspensions.into_iter().chain(actions.assignments);
             planned
                 .map(|found| (found.partition, found.directory))
@@ -34,6 +33,7 @@ fn only_the_replicated_partitions_of_a_hung_disk_are_suspended_until_it_returns(
         wait_until(|| reports(&before, alias)).await;
         broker.disk.release();
         appending.join().unwrap();
+        failover.lock().set_orders(orders(DiskState::InService, &[]));
         wait_until(|| reports(&after, real)).await;
     };
     klamm_io::block_on(test).unwrap();
@@ -67,7 +67,6 @@ fn a_replica_is_not_suspended_if_an_unclean_election_could_follow() {
         let hung = broker.partitions_in(1);
         let failover = failover(&broker, &[98, 99]);
         let appending = broker.start_hung_append().await;
-        wait_until(|| failover.lock().check_disks()).await;
         let online = directory_id(7);
         for (allows_unclean, leader, in_sync, peer_directory, expected) in [
             ("false", NODE.0, 2, online, 1),
@@ -127,10 +126,9 @@ fn a_replica_is_suspended_only_if_half_of_its_isr_is_on_healthy_brokers() {
                 ..Default::default()
             };
             let mut failover = failover(&broker, healthy_peers).into_inner();
-            assert_eq!(failover.check_disks(), !healthy_peers.is_empty());
             let actions = failover.plan(broker.change(&hung[..1], &change).image());
             assert_eq!(actions.suspensions.len(), expected, "{healthy_peers:?} {in_sync}");
-            assert!(!actions.needs_fencing);
+            assert!(!actions.result.needs_fencing);
         }
         broker.disk.release();
         appending.join().unwrap();
@@ -141,9 +139,13 @@ fn a_replica_is_suspended_only_if_half_of_its_isr_is_on_healthy_brokers() {
 #[test]
 fn a_follower_keeps_a_configured_lag_time_and_returns_early_only_to_a_small_isr() {
     let test = async {
-        let broker = ThreadedBroker::start_with("replica.lag.time.max.ms=120000\n").await;
+        let broker = ThreadedBroker::start().await;
         let hung = broker.partitions_in(1);
         let failover = failover(&broker, &[98, 99]);
+        failover.lock().set_orders(DiskOrders {
+            suspends_followers: false,
+            ..orders(DiskState::Suspended, &[98, 99])
+        });
         let plan = |isr: &[i32], directory: Uuid| {
             let change = PartitionChangeRecord {
                 leader: 98,
@@ -159,11 +161,10 @@ fn a_follower_keeps_a_configured_lag_time_and_returns_early_only_to_a_small_isr(
             failover.lock().plan(delta.image())
         };
         let appending = broker.start_hung_append().await;
-        wait_until(|| failover.lock().check_disks()).await;
         assert!(plan(&[NODE.0, 98, 99], directory_id(1)).suspensions.is_empty());
         broker.disk.release();
         appending.join().unwrap();
-        // The suspension lasts, because the disks are not checked again.
+        // The suspension lasts, because the orders do not change.
         let alias = directory_id(1).offline_alias();
         wait_until(|| plan(&[98], alias).assignments.len() == 1).await;
         assert!(plan(&[98, 99], alias).assignments.is_empty());
@@ -173,12 +174,11 @@ fn a_follower_keeps_a_configured_lag_time_and_returns_early_only_to_a_small_isr(
 }
 
 #[test]
-fn a_broker_that_cannot_open_a_new_partition_during_a_hang_hands_over() {
+fn a_new_partition_that_cannot_be_opened_during_a_hang_is_reported() {
     let test = async {
         let broker = ThreadedBroker::start().await;
         let failover = failover(&broker, &[98, 99]);
         let appending = broker.start_hung_append().await;
-        wait_until(|| failover.lock().check_disks()).await;
         let mut records = fixture::topic_records("new", topic_id(2), 1);
         records.push(MetadataRecord::PartitionChange(PartitionChangeRecord {
             topic_id: topic_id(2),
@@ -190,9 +190,8 @@ fn a_broker_that_cannot_open_a_new_partition_during_a_hang_hands_over() {
         }));
         let mut delta = MetadataDelta::new(broker.image.clone());
         records.iter().for_each(|record| delta.replay(record).unwrap());
-        for expected in [false, false, false, true] {
-            assert_eq!(failover.lock().plan(delta.image()).needs_fencing, expected);
-        }
+        assert!(!failover.lock().plan(&broker.image).result.leads_unopened);
+        assert!(failover.lock().plan(delta.image()).result.leads_unopened);
         broker.disk.release();
         appending.join().unwrap();
     };
@@ -200,7 +199,15 @@ fn a_broker_that_cannot_open_a_new_partition_during_a_hang_hands_over() {
 }
 
 fn failover(broker: &ThreadedBroker, healthy_peers: &[i32]) -> Mutex<DiskFailover> {
-    let mut failover = broker.manager.disk_failover(Duration::from_millis(100));
-    failover.set_healthy_peers(healthy_peers.iter().copied().map(NodeId).collect());
+    let mut failover = broker.manager.disk_failover();
+    failover.set_orders(orders(DiskState::Suspended, healthy_peers));
     Mutex::new(failover)
+}
+
+fn orders(second_disk: DiskState, healthy_peers: &[i32]) -> DiskOrders {
+    DiskOrders {
+        disks: vec![DiskState::InService, second_disk],
+        healthy_peers: healthy_peers.iter().copied().map(NodeId).collect(),
+        suspends_followers: true,
+    }
 }

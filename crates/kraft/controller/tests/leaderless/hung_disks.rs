@@ -47,7 +47,7 @@ fn leadership_returns_later_after_each_hang() {
         isr: Some(vec![1, 2]),
         ..Default::default()
     });
-    for probation_seconds in [60, 240] {
+    for probation_seconds in [60, 120] {
         assign(&mut cluster, preferred, directory(preferred).offline_alias());
         assign(&mut cluster, preferred, directory(preferred));
         cluster.write(&rejoin);

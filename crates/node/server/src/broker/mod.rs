@@ -255,10 +255,10 @@ impl Collect for BrokerState {
         }
         let state = self.lifecycle.status().state as i64;
         samples.push(Sample::gauge(&metrics::BROKER_STATE, Vec::new(), state));
-        let session = self.lifecycle.session();
+        let health = self.lifecycle.session().health();
         for (metric, reason) in [
-            (&metrics::BROKER_ISOLATED, session.isolation()),
-            (&metrics::BROKER_UNREACHABLE, session.demotion()),
+            (&metrics::BROKER_ISOLATED, health.isolation()),
+            (&metrics::BROKER_UNREACHABLE, health.demotion()),
         ] {
             samples.push(Sample::gauge(metric, Vec::new(), reason.is_some().into()));
         }

@@ -147,8 +147,8 @@ async fn probe_source(broker: &Broker, location: &SourceLocation) -> Result<Stri
 }
 
 fn health_report(broker: &Broker, replicas: &ReplicaManager) -> HealthReport {
-    let session = broker.lifecycle.session();
-    let impairment = session.impairment().or(session.isolation()).or(session.demotion());
+    let health = broker.lifecycle.session().health();
+    let impairment = health.impairment().or(health.isolation()).or(health.demotion());
     let hung = replicas.hung_directories();
     let paths = hung
         .iter()

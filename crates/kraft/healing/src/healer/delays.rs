@@ -1,38 +1,23 @@
 //! Decides which followers are excluded from the ISRs because they delay commits repeatedly, as on a lossy link.
 //!
-//! All durations are counted in checks, so a pause of this process is no evidence. A delay counts only beyond what
-//! the follower's round-trip time explains. See docs/decisions/0031-self-healing.md.
+//! A check runs at each tick. A delay counts only beyond what the size of the records and the follower's round-trip time explain.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use klamm_types::{BrokerEpoch, NodeId, Offset, PartitionId, Uuid};
 
-use crate::follower_contacts::FetchTiming;
-
-/// The number of calls of [`crate::IsrTracker::check_delays`] per second.
-pub const DELAY_CHECKS_PER_SECOND: u32 = 4;
-
-/// A follower that lacks records of a partition.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct LagSample {
-    pub(crate) replica: NodeId,
-    /// The partition, and the follower's log end offset.
-    pub(crate) position: (Uuid, PartitionId, Offset),
-    /// The estimated size of the missing records.
-    pub(crate) bytes: u64,
-    /// Whether the high watermark waits for this follower.
-    pub(crate) blocks_commits: bool,
-    pub(crate) is_in_isr: bool,
-    /// Whether another in-sync follower has more records, which shows that the leader works.
-    pub(crate) is_outlier: bool,
-}
+use super::TICK_INTERVAL;
+use crate::backoff::Backoff;
+use crate::{FetchTiming, LagSample};
 
 #[derive(Debug, Default)]
-pub(crate) struct DelayDetector {
+pub(super) struct DelayDetector {
     followers: BTreeMap<NodeId, (BrokerEpoch, DelayHistory)>,
     /// The number of checks that were skipped since the last samples.
     skipped_checks: u64,
+    /// The time that all checks have covered.
+    now: Duration,
 }
 
 #[derive(Debug, Default)]
@@ -46,11 +31,9 @@ struct DelayHistory {
     blocks_commits: bool,
     /// Rises while the follower alone delays commits, and decays otherwise.
     score: u64,
-    /// The length of the last exclusion.
-    backoff_checks: u64,
+    exclusions: Backoff<10>,
     /// The number of prompt checks until the exclusion ends; zero if the follower is not excluded.
     remaining_checks: u64,
-    checks_since_exclusion: u64,
     /// The number of unchanged checks that the distance to the follower explains.
     latency_checks: u64,
 }
@@ -58,7 +41,7 @@ struct DelayHistory {
 impl DelayDetector {
     /// Starts a check, and returns whether it may sample this many partitions. Otherwise the check is skipped, and the next
     /// samples also count for it.
-    pub(crate) fn start_check(&mut self, partitions: usize) -> bool {
+    pub(super) fn start_check(&mut self, partitions: usize) -> bool {
         let is_due = partitions as u64 <= (self.skipped_checks + 1) * PARTITIONS_PER_CHECK_MAX;
         self.skipped_checks += u64::from(!is_due);
         is_due
@@ -66,7 +49,7 @@ impl DelayDetector {
 
     /// Evaluates one round of samples and returns the excluded followers. `timings` lists the Klamm followers. One is
     /// excluded after it has delayed commits for about `checks_max` checks in total.
-    pub(crate) fn check(
+    pub(super) fn check(
         &mut self,
         samples: &[LagSample],
         timings: &BTreeMap<NodeId, FetchTiming>,
@@ -75,20 +58,14 @@ impl DelayDetector {
         let mut excluded = BTreeMap::new();
         let mut is_another_stalled = false;
         let checks = std::mem::take(&mut self.skipped_checks) + 1;
-        for (
-            &replica,
-            &FetchTiming {
-                epoch,
-                overdue,
-                round_trip,
-            },
-        ) in timings
-        {
+        self.now += TICK_INTERVAL * checks as u32;
+        for (&replica, timing) in timings {
+            let epoch = timing.epoch;
             let (known_epoch, history) = self
                 .followers
                 .entry(replica)
                 .or_insert_with(|| (epoch, DelayHistory::default()));
-            if std::mem::replace(known_epoch, epoch) != epoch || overdue > ABSENCE_MAX {
+            if std::mem::replace(known_epoch, epoch) != epoch || timing.overdue > ABSENCE_MAX {
                 *history = DelayHistory::default();
             }
             let own: Vec<_> = samples
@@ -96,12 +73,12 @@ impl DelayDetector {
                 .filter(|sample| sample.replica == replica)
                 .copied()
                 .collect();
-            history.latency_checks = to_checks(ROUND_TRIPS_PER_COMMIT_MAX * round_trip);
+            history.latency_checks = to_checks(ROUND_TRIPS_PER_COMMIT_MAX * timing.round_trip);
             history.record_positions(&own, checks);
             if history.remaining_checks > 0 {
-                history.update_backoff(overdue, checks);
+                history.update_exclusion(self.now, timing.overdue, checks);
             } else {
-                history.update_score(&own, checks, checks_max);
+                history.update_score(self.now, &own, checks, checks_max);
             }
             if history.remaining_checks > 0 {
                 excluded.insert(replica, epoch);
@@ -117,7 +94,7 @@ impl DelayDetector {
     }
 
     /// Returns whether the follower made no progress between the last two checks.
-    pub(crate) fn is_delayed(&self, replica: NodeId) -> bool {
+    pub(super) fn is_delayed(&self, replica: NodeId) -> bool {
         self.followers
             .get(&replica)
             .is_some_and(|(_, history)| history.delayed_checks() > 0)
@@ -143,8 +120,7 @@ impl DelayHistory {
             .saturating_sub(self.transfer_checks + self.latency_checks)
     }
 
-    fn update_score(&mut self, samples: &[LagSample], checks: u64, checks_max: u64) {
-        self.checks_since_exclusion += checks;
+    fn update_score(&mut self, now: Duration, samples: &[LagSample], checks: u64, checks_max: u64) {
         let blocking = || {
             samples
                 .iter()
@@ -159,16 +135,13 @@ impl DelayHistory {
             self.score += DELAY_WEIGHT * checks.min(self.delayed_checks());
         }
         if self.score >= checks_max * DELAY_WEIGHT {
-            if std::mem::take(&mut self.checks_since_exclusion) > BACKOFF_MEMORY_CHECKS {
-                self.backoff_checks = 0;
-            }
-            self.backoff_checks = (2 * self.backoff_checks).clamp(BACKOFF_CHECKS_MIN, BACKOFF_CHECKS_MAX);
-            self.remaining_checks = self.backoff_checks;
+            self.exclusions.start_incident(now);
+            self.remaining_checks = to_checks(self.exclusions.period());
             self.score = 0;
         }
     }
 
-    fn update_backoff(&mut self, overdue: Duration, checks: u64) {
+    fn update_exclusion(&mut self, now: Duration, overdue: Duration, checks: u64) {
         // An overdue fetch reveals the fault while no records are written.
         let delay = if self.positions.is_empty() {
             to_checks(overdue)
@@ -176,15 +149,17 @@ impl DelayHistory {
             self.delayed_checks()
         };
         if delay > 0 {
-            self.remaining_checks = (self.remaining_checks + DELAY_WEIGHT * checks).min(self.backoff_checks);
+            self.exclusions.extend(now);
+            self.remaining_checks =
+                (self.remaining_checks + DELAY_WEIGHT * checks).min(to_checks(self.exclusions.period()));
         } else if self.unchanged_checks <= self.latency_checks {
             self.remaining_checks = self.remaining_checks.saturating_sub(checks);
         }
     }
 }
 
-fn to_checks(duration: Duration) -> u64 {
-    duration.as_millis() as u64 * u64::from(DELAY_CHECKS_PER_SECOND) / 1000
+pub(super) const fn to_checks(duration: Duration) -> u64 {
+    (duration.as_millis() / TICK_INTERVAL.as_millis()) as u64
 }
 
 /// A record can wait for the previous response's round trip, needs its own, and one more if TCP's window is still small.
@@ -194,12 +169,9 @@ const PARTITIONS_PER_CHECK_MAX: u64 = 500;
 /// One delayed check outweighs this many prompt ones.
 const DELAY_WEIGHT: u64 = 8;
 /// A follower that copies 1 MiB per second is busy and not delayed.
-const BYTES_PER_CHECK_MIN: u64 = (1 << 20) / DELAY_CHECKS_PER_SECOND as u64;
+const BYTES_PER_CHECK_MIN: u64 = (1 << 20) / to_checks(Duration::from_secs(1));
 /// The fixed cost of an append, which may have to create files.
 const PARTITION_COST_BYTES: u64 = 4096;
-const BACKOFF_CHECKS_MIN: u64 = 10 * DELAY_CHECKS_PER_SECOND as u64;
-const BACKOFF_CHECKS_MAX: u64 = 8 * BACKOFF_CHECKS_MIN;
-const BACKOFF_MEMORY_CHECKS: u64 = 600 * DELAY_CHECKS_PER_SECOND as u64;
 /// After this time without a fetch, a broker no longer counts as a follower.
 const ABSENCE_MAX: Duration = Duration::from_secs(600);
 
@@ -219,7 +191,9 @@ mod tests {
     fn timing(epoch: i64, round_trip_ms: u64) -> FetchTiming {
         FetchTiming {
             epoch: BrokerEpoch(epoch),
+            is_active: true,
             overdue: Duration::ZERO,
+            was_late: false,
             round_trip: Duration::from_millis(round_trip_ms),
         }
     }
@@ -296,10 +270,10 @@ mod tests {
             let mut detector = DelayDetector::default();
             assert!(repeat_delays(&mut detector, LAG, 2));
             let mut scans = 0;
-            for number in 1..=BACKOFF_CHECKS_MIN {
+            for number in 1..=40 {
                 if detector.start_check(partitions) {
                     scans += 1;
-                    assert_eq!(check(&mut detector, &[], 1), number < BACKOFF_CHECKS_MIN);
+                    assert_eq!(check(&mut detector, &[], 1), number < 40);
                 }
             }
             assert_eq!(scans, expected_scans);

@@ -5,64 +5,51 @@
 
 use std::time::Duration;
 
-use klamm_io::Monotonic;
-use klamm_quorum::QuorumStatus;
 use klamm_types::Offset;
 
-/// The interval between two calls of [`LeaderLease::check`].
-pub(crate) const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+use crate::TICK_INTERVAL;
 
+/// All times are those of the monotonic clock, because a lease must expire during a pause.
 #[derive(Debug)]
-pub(crate) struct LeaderLease {
+pub struct LeaderLease {
     /// The time after a contact during which the controller cannot fence this broker.
     term: Duration,
     /// The number of checks without a renewal after which Kafka would have fenced this broker too.
     outage_checks: u32,
-    expires_at: Monotonic,
-    checked_at: Monotonic,
+    expires_at: Duration,
+    checked_at: Duration,
     /// The newest contact. The response may have waited in a socket during a pause, so it proves nothing by itself.
-    contacted_at: Option<Monotonic>,
+    contacted_at: Option<Duration>,
     /// A time after which a request has reached the controller, and the log end offset that the broker must apply first.
-    confirmation: Option<(Monotonic, Offset)>,
+    confirmation: Option<(Duration, Offset)>,
     /// The first confirmation since the lease expired.
-    recovered_at: Option<Monotonic>,
+    recovered_at: Option<Duration>,
     unconfirmed_checks: u32,
 }
 
-/// What a broker knows about the quorum at one check.
+/// A broker's view of the quorum at one check.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct LeaseInput {
-    pub(crate) now: Monotonic,
-    pub(crate) contacted_at: Option<Monotonic>,
+pub struct LeaseInput {
+    pub now: Duration,
+    pub contacted_at: Option<Duration>,
     /// The end offset of the local metadata log.
-    pub(crate) log_end: Offset,
+    pub log_end: Offset,
     /// The offset of the last metadata record that the partitions reflect.
-    pub(crate) applied: Offset,
+    pub applied: Offset,
     /// Whether no other controller can change the metadata.
-    pub(crate) is_metadata_frozen: bool,
-}
-
-impl LeaseInput {
-    pub(crate) fn new(now: Monotonic, quorum: &QuorumStatus, applied: Offset) -> Self {
-        let is_sole_voter = quorum.is_leader && quorum.voters.len() == 1;
-        Self {
-            now,
-            contacted_at: quorum.contacted_at,
-            log_end: quorum.end.offset,
-            applied,
-            is_metadata_frozen: is_sole_voter || quorum.lacks_majority(),
-        }
-    }
+    pub is_metadata_frozen: bool,
+    /// Whether another broker has reported that this one is fenced.
+    pub is_replaced: bool,
 }
 
 impl LeaderLease {
     /// Creates the lease of a broker that has not registered yet, and therefore cannot be fenced for a whole term.
-    pub(crate) fn new(now: Monotonic, silence_timeout: Duration, session_timeout: Duration) -> Self {
+    pub fn new(now: Duration, silence_timeout: Duration, session_timeout: Duration) -> Self {
         let term = silence_timeout.saturating_sub(SAFETY_MARGIN);
         Self {
             term,
-            outage_checks: session_timeout.div_duration_f64(LEASE_CHECK_INTERVAL) as u32,
-            expires_at: now.plus(term),
+            outage_checks: session_timeout.div_duration_f64(TICK_INTERVAL) as u32,
+            expires_at: now + term,
             checked_at: now,
             contacted_at: None,
             confirmation: None,
@@ -71,10 +58,13 @@ impl LeaderLease {
         }
     }
 
-    /// Returns the time at which the lease expires.
-    pub(crate) fn check(&mut self, input: LeaseInput) -> Monotonic {
-        let was_paused = input.now.since(std::mem::replace(&mut self.checked_at, input.now)) >= self.term;
-        self.unconfirmed_checks = if was_paused {
+    /// Returns the time at which the lease expires. Call it once per [`TICK_INTERVAL`].
+    pub fn check(&mut self, input: LeaseInput) -> Duration {
+        let was_paused = input
+            .now
+            .saturating_sub(std::mem::replace(&mut self.checked_at, input.now))
+            >= self.term;
+        self.unconfirmed_checks = if was_paused || input.is_replaced {
             0
         } else {
             self.unconfirmed_checks.saturating_add(1)
@@ -87,19 +77,21 @@ impl LeaderLease {
         if let Some((confirmed_at, _)) = self.confirmation.take_if(|(_, end)| input.applied + 1 >= *end) {
             self.renew(confirmed_at, input.now);
         }
-        // An isolated broker cannot tell its state from an outage of the quorum, during which Kafka keeps serving.
-        if (input.is_metadata_frozen && !was_paused) || self.unconfirmed_checks > self.outage_checks {
-            self.expires_at = input.now.plus(self.term);
+        if input.is_replaced {
+            self.expires_at = self.expires_at.min(input.now);
+        } else if (input.is_metadata_frozen && !was_paused) || self.unconfirmed_checks > self.outage_checks {
+            // An isolated broker cannot tell its state from an outage of the quorum, during which Kafka keeps serving.
+            self.expires_at = input.now + self.term;
         }
         self.expires_at
     }
 
-    fn renew(&mut self, confirmed_at: Monotonic, now: Monotonic) {
-        let expires_at = confirmed_at.plus(self.term);
+    fn renew(&mut self, confirmed_at: Duration, now: Duration) {
+        let expires_at = confirmed_at + self.term;
         if expires_at <= now {
             self.recovered_at = None;
         } else if now < self.expires_at
-            || confirmed_at.since(*self.recovered_at.get_or_insert(confirmed_at)) >= RECOVERY
+            || confirmed_at.saturating_sub(*self.recovered_at.get_or_insert(confirmed_at)) >= RECOVERY
         {
             self.recovered_at = None;
             self.unconfirmed_checks = 0;
@@ -126,11 +118,12 @@ mod tests {
     impl Broker {
         fn running() -> Self {
             let input = LeaseInput {
-                now: Monotonic(0),
+                now: Duration::ZERO,
                 contacted_at: None,
                 log_end: Offset(10),
                 applied: Offset(9),
                 is_metadata_frozen: false,
+                is_replaced: false,
             };
             let lease = LeaderLease::new(input.now, Duration::from_millis(2500), Duration::from_secs(9));
             let mut broker = Self { lease, input };
@@ -143,7 +136,7 @@ mod tests {
         }
 
         fn pause(&mut self, ms: u64) {
-            self.input.now = self.input.now.plus(Duration::from_millis(ms));
+            self.input.now += Duration::from_millis(ms);
         }
 
         /// Runs for `ms`, and returns for how many of them the broker had no lease.
@@ -191,6 +184,16 @@ mod tests {
         broker.input.applied = Offset(19);
         broker.run(2000, true);
         assert!(broker.has_lease());
+    }
+
+    #[test]
+    fn a_broker_that_is_known_to_be_fenced_gets_no_lease_from_an_outage() {
+        for is_known in [true, false] {
+            let mut broker = Broker::running();
+            broker.input.is_metadata_frozen = is_known;
+            broker.input.is_replaced = true;
+            assert_eq!(broker.run(60_000, false), 60_000);
+        }
     }
 
     #[test]

@@ -1,30 +1,60 @@
-//! Detects brokers that are silent or cannot follow the metadata, and limits the controller's reactions to them.
+//! The active controller's part of self-healing: detects brokers that are silent or cannot follow the metadata, and decides
+//! which broker may be fenced or demoted.
 //!
 //! Silence is measured in observed time, which advances only while this controller runs, commits its records and receives
 //! requests from most brokers. A starved or isolated controller therefore blames no broker.
-//! See docs/decisions/0031-self-healing.md.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use klamm_metadata::{ClusterImage, STAY_DEMOTED_TAG};
-use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
+use klamm_config::SelfHealingConfig;
+use klamm_metadata::ClusterImage;
 use klamm_types::{NodeId, Offset, Timestamp};
 
-use crate::{ControllerConfig, Symptom};
+use crate::backoff::Backoff;
+use crate::{Remedy, Symptom, outlier};
 
 /// The health of the current incarnation of each registered broker.
 #[derive(Clone, Debug)]
-pub(crate) struct ClusterHealth {
+pub struct Arbiter {
     own_id: NodeId,
     is_enabled: bool,
     silence_timeout_ms: Option<i64>,
     session_timeout_ms: i64,
     observed_at: Timestamp,
-    brokers: BTreeMap<NodeId, BrokerHealth>,
+    brokers: BTreeMap<NodeId, BrokerHistory>,
 }
 
+/// The fields of a broker heartbeat that concern self-healing.
+#[derive(Clone, Copy, Debug)]
+pub struct Heartbeat {
+    pub broker: NodeId,
+    pub metadata_offset: Offset,
+    pub wants_fence: bool,
+    /// The broker requests to be fenced even though its unreplicated partitions then go offline.
+    pub forces_fence: bool,
+    /// See [`crate::BrokerHealth::is_demoted`].
+    pub is_demoted: bool,
+    pub reports_directory_failure: bool,
+}
+
+/// A way in which some partition can depend on a broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Dependence {
+    /// The broker leads a partition that no other in-sync replica could lead.
+    OnlyLeader,
+    /// Such a partition also has out-of-sync replicas, so an unclean election could follow.
+    OnlyInSyncReplica,
+    /// An ISR with other members would fall below its minimum.
+    MinIsr,
+    /// The broker has a replica of a partition that accepts no `acks=all` writes.
+    UnwritablePartition,
+}
+
+type Probation = Backoff<60>;
+
 #[derive(Clone, Debug, Default)]
-struct BrokerHealth {
+struct BrokerHistory {
     /// Whether the broker runs Klamm in another process. Only such a broker is suspected without its own request.
     is_monitored: bool,
     contacted_at: Option<Timestamp>,
@@ -40,50 +70,53 @@ struct BrokerHealth {
     requests_fencing: bool,
     /// Whether the controller has fenced or demoted the broker for a symptom that persists.
     has_open_incident: bool,
-    incidents: u32,
-    silence_incidents: u32,
-    /// The last time at which replicas returned from a hung disk.
-    disk_recovered_at: Option<Timestamp>,
-    /// The last time at which the broker had a symptom, or `None` before its first incident.
-    unstable_at: Option<Timestamp>,
+    probation: Probation,
+    /// The number of silences since the probation was last reset.
+    silences: u32,
     /// The last time at which the broker reported that its former followers cannot connect to it.
     unreachable_at: Option<Timestamp>,
 }
 
-impl BrokerHealth {
+impl BrokerHistory {
+    /// One fault often has several symptoms in quick succession, which count as one incident.
     fn count_incident(&mut self, now: Timestamp) {
-        if !is_within(self.unstable_at, INCIDENT_MEMORY_MS, now) {
-            self.incidents = 0;
-            self.silence_incidents = 0;
+        if self.is_settling(now) {
+            return self.probation.extend(to_duration(now));
         }
-        self.incidents += 1;
-        self.unstable_at = Some(now);
+        self.probation.start_incident(to_duration(now));
+        if self.probation.incidents() == 1 {
+            self.silences = 0;
+        }
+    }
+
+    fn is_settling(&self, now: Timestamp) -> bool {
+        self.probation.was_unstable_within(SETTLING_TIME, to_duration(now))
     }
 }
 
-impl ClusterHealth {
-    pub(crate) fn new(config: &ControllerConfig) -> Self {
-        let silence_timeout = config.self_healing.silence_timeout;
+impl Arbiter {
+    pub fn new(own_id: NodeId, config: SelfHealingConfig, session_timeout_ms: i64) -> Self {
+        let silence_timeout = config.silence_timeout;
         Self {
-            own_id: config.node_id,
-            is_enabled: config.self_healing.is_enabled,
+            own_id,
+            is_enabled: config.is_enabled,
             silence_timeout_ms: silence_timeout.and_then(|timeout| i64::try_from(timeout.as_millis()).ok()),
-            session_timeout_ms: config.session_timeout_ms,
+            session_timeout_ms,
             observed_at: Timestamp(0),
             brokers: BTreeMap::new(),
         }
     }
 
-    pub(crate) fn clear(&mut self) {
+    pub fn clear(&mut self) {
         self.brokers.clear();
     }
 
-    pub(crate) fn remove(&mut self, broker: NodeId) {
+    pub fn remove(&mut self, broker: NodeId) {
         self.brokers.remove(&broker);
     }
 
     /// Advances the observed time. Call this before each decision.
-    pub(crate) fn observe(&mut self, now: Timestamp, is_log_committed: bool, cluster: &ClusterImage) {
+    pub fn observe(&mut self, now: Timestamp, is_log_committed: bool, cluster: &ClusterImage) {
         let elapsed_ms = now.0 - std::mem::replace(&mut self.observed_at, now).0;
         if elapsed_ms <= 0 {
             return;
@@ -100,50 +133,112 @@ impl ClusterHealth {
     }
 
     /// Records a metadata fetch by a Klamm broker.
-    pub(crate) fn on_fetch(&mut self, now: Timestamp, broker: NodeId) {
+    pub fn on_fetch(&mut self, now: Timestamp, broker: NodeId) {
         let is_monitored = self.is_enabled && broker != self.own_id;
         self.record_contact(now, broker).is_monitored = is_monitored;
     }
 
     /// Starts monitoring the broker of the previous active controller, which may never contact this controller.
-    pub(crate) fn on_replaced(&mut self, broker: NodeId) {
+    pub fn on_replaced(&mut self, broker: NodeId) {
         let health = self.brokers.entry(broker).or_default();
         health.is_monitored = self.is_enabled;
         health.silence_ms = FETCH_INTERVAL_MS;
     }
 
-    pub(crate) fn on_heartbeat(&mut self, now: Timestamp, request: &BrokerHeartbeatRequest, is_fenced: bool) {
-        let offset = Offset(request.current_metadata_offset);
-        let is_ahead = |other: &BrokerHealth| other.heartbeat.is_some_and(|(_, reached)| reached > offset);
-        let is_unreachable = self.is_unreachable(request);
+    pub fn on_heartbeat(&mut self, now: Timestamp, heartbeat: Heartbeat, is_fenced: bool) {
+        let offset = heartbeat.metadata_offset;
+        let is_ahead = |other: &BrokerHistory| other.heartbeat.is_some_and(|(_, reached)| reached > offset);
+        let is_unreachable = self.is_unreachable(heartbeat);
         let is_lagging = self.brokers.values().any(is_ahead);
-        let health = self.record_contact(now, NodeId(request.broker_id));
+        let health = self.record_contact(now, heartbeat.broker);
         let previous = health.heartbeat.replace((now, offset));
         let advanced_since = previous.filter(|(_, before)| *before < offset).map(|(at, _)| at);
         health.advanced_since = advanced_since.or(health.advanced_since);
-        let is_stalled = health.is_monitored && is_lagging && advanced_since.is_none() && !request.want_fence;
+        let is_stalled = health.is_monitored && is_lagging && advanced_since.is_none() && !heartbeat.wants_fence;
         health.stalled_since = is_stalled.then_some(health.stalled_since.unwrap_or(now));
-        health.requests_fencing = request.want_fence && (!is_fenced || health.has_open_incident);
+        health.requests_fencing = heartbeat.wants_fence && (!is_fenced || health.has_open_incident);
         if is_unreachable {
             health.unreachable_at = Some(now);
         }
         if health.has_open_incident {
-            health.unstable_at = Some(now);
+            health.probation.extend(to_duration(now));
             health.has_open_incident = health.requests_fencing || is_stalled;
         }
     }
 
     /// Returns whether elections must avoid the broker, because it reports that other brokers cannot connect to it.
-    pub(crate) fn is_unreachable(&self, heartbeat: &BrokerHeartbeatRequest) -> bool {
-        let mut fields = heartbeat.unknown_tagged_fields.iter();
-        self.is_enabled && fields.any(|(tag, _)| *tag == STAY_DEMOTED_TAG)
+    pub fn is_unreachable(&self, heartbeat: Heartbeat) -> bool {
+        self.is_enabled && heartbeat.is_demoted
     }
 
-    fn record_contact(&mut self, now: Timestamp, broker: NodeId) -> &mut BrokerHealth {
+    /// Decides whether the unfenced broker of a heartbeat loses its leaderships. Apache Kafka brokers never do, because they are
+    /// not monitored and request fencing only during startup. `is_needed` visits all partitions, so it is called only after a symptom.
+    pub fn judge_heartbeat(
+        &self,
+        now: Timestamp,
+        heartbeat: Heartbeat,
+        cluster: &ClusterImage,
+        log_end: Offset,
+        is_needed: &dyn Fn(Dependence) -> bool,
+    ) -> Option<(Remedy, Symptom)> {
+        let broker = heartbeat.broker;
+        let request = heartbeat.wants_fence.then_some(Symptom::FencingRequested);
+        let symptom = request.or_else(|| self.metadata_stall(broker))?;
+        if self.may_have_crashed_peer(now, broker, cluster) {
+            // The next heartbeats repeat the symptom until the peer has sent a heartbeat or is fenced.
+            return None;
+        }
+        let is_outlier = self.is_outlier(now, broker, cluster);
+        let remedy = if !heartbeat.wants_fence {
+            // A broker with stuck metadata still serves the partitions that it knows.
+            let may_fence = is_outlier && !is_needed(Dependence::OnlyInSyncReplica) && !is_needed(Dependence::MinIsr);
+            may_fence.then_some(Remedy::Fence)?
+        } else if !self.can_be_demoted(now, broker, log_end) {
+            // Unless it also hangs or is unreachable, a leader with stale metadata is better than no leader.
+            let obstacle = if heartbeat.forces_fence {
+                Dependence::OnlyInSyncReplica
+            } else {
+                Dependence::OnlyLeader
+            };
+            (!is_needed(obstacle)).then_some(Remedy::Fence)?
+        } else if !is_outlier || heartbeat.reports_directory_failure {
+            // A directory failure changes the same partitions, so the request waits for the next heartbeat.
+            return None;
+        } else if is_needed(Dependence::OnlyLeader) || is_needed(Dependence::MinIsr) {
+            Remedy::Demote
+        } else {
+            Remedy::Fence
+        };
+        Some((remedy, symptom))
+    }
+
+    /// Chooses the remedy for a broker that is silent or disconnected, but whose session has not timed out.
+    pub fn judge_absence(&mut self, now: Timestamp, broker: NodeId, is_needed_for_min_isr: bool) -> (Remedy, Symptom) {
+        let silence = self.silence(broker);
+        if let Some(symptom) = silence {
+            self.open_incident(now, broker, symptom);
+        }
+        let remedy = if is_needed_for_min_isr {
+            Remedy::Demote
+        } else {
+            Remedy::Fence
+        };
+        (remedy, silence.unwrap_or(Symptom::Disconnected))
+    }
+
+    /// Returns whether a broker must stay fenced, because its metadata is stuck or because it keeps falling silent. Each return to
+    /// an ISR would stall writes again.
+    pub fn must_stay_fenced(&self, now: Timestamp, broker: NodeId, is_needed: &dyn Fn(Dependence) -> bool) -> bool {
+        let health = self.brokers.get(&broker);
+        let is_flapping = health.is_some_and(|health| health.silences > 1 && health.is_settling(now));
+        self.metadata_stall(broker).is_some() || (is_flapping && !is_needed(Dependence::UnwritablePartition))
+    }
+
+    fn record_contact(&mut self, now: Timestamp, broker: NodeId) -> &mut BrokerHistory {
         let health = self.brokers.entry(broker).or_default();
         let was_silent = self.silence_timeout_ms.is_some_and(|ms| health.silence_ms >= ms);
-        if was_silent && health.silence_incidents > 0 {
-            health.unstable_at = Some(now);
+        if was_silent && health.silences > 0 {
+            health.probation.extend(to_duration(now));
         }
         health.contacted_at = Some(now);
         health.silence_ms = 0;
@@ -151,7 +246,7 @@ impl ClusterHealth {
     }
 
     /// Returns the earliest time at which the broker can count as silent, or `None` if it is not monitored.
-    pub(crate) fn silent_at(&self, broker: NodeId) -> Option<Timestamp> {
+    pub fn silent_at(&self, broker: NodeId) -> Option<Timestamp> {
         let health = self.brokers.get(&broker).filter(|health| health.is_monitored)?;
         Some(match self.silence_timeout_ms? - health.silence_ms {
             ..=0 => self.observed_at,
@@ -160,14 +255,14 @@ impl ClusterHealth {
     }
 
     /// Returns the evidence if the broker is silent.
-    pub(crate) fn silence(&self, broker: NodeId) -> Option<Symptom> {
+    fn silence(&self, broker: NodeId) -> Option<Symptom> {
         let health = self.brokers.get(&broker).filter(|health| health.is_monitored)?;
         let duration_ms = health.silence_ms;
         (duration_ms >= self.silence_timeout_ms?).then_some(Symptom::Silent { duration_ms })
     }
 
     /// Returns the evidence if the broker's heartbeats show no metadata progress for a session timeout.
-    pub(crate) fn metadata_stall(&self, broker: NodeId) -> Option<Symptom> {
+    fn metadata_stall(&self, broker: NodeId) -> Option<Symptom> {
         let health = self.brokers.get(&broker)?;
         let (reported_at, offset) = health.heartbeat?;
         let duration_ms = reported_at.0 - health.stalled_since?.0;
@@ -176,9 +271,9 @@ impl ClusterHealth {
     }
 
     /// Returns whether the broker would learn of a demotion, because it follows the log that ends at `log_end`.
-    pub(crate) fn can_be_demoted(&self, now: Timestamp, broker: NodeId, log_end: Offset) -> bool {
+    fn can_be_demoted(&self, now: Timestamp, broker: NodeId, log_end: Offset) -> bool {
         let period_ms = METADATA_PROGRESS_MS_MAX.min(self.session_timeout_ms / 2);
-        let follows_log = |health: &BrokerHealth| {
+        let follows_log = |health: &BrokerHistory| {
             is_within(health.advanced_since, period_ms, now)
                 || health.heartbeat.is_some_and(|(_, offset)| offset.0 >= log_end.0 - 1)
         };
@@ -187,7 +282,7 @@ impl ClusterHealth {
 
     /// Returns whether the fault is probably this broker's: all other unfenced brokers are responsive, at least half of
     /// the brokers have no symptom, and no broker of another rack has an open incident.
-    pub(crate) fn is_outlier(&self, now: Timestamp, broker: NodeId, cluster: &ClusterImage) -> bool {
+    fn is_outlier(&self, now: Timestamp, broker: NodeId, cluster: &ClusterImage) -> bool {
         let rack = |id: NodeId| {
             cluster
                 .broker(id)
@@ -206,12 +301,12 @@ impl ClusterHealth {
             running += 1;
             impaired += usize::from(health.requests_fencing || self.metadata_stall(*id).is_some());
         }
-        2 * impaired <= running && unfenced_ids(cluster).all(|id| self.is_responsive(now, id))
+        outlier::is_outlier(running - impaired, running) && unfenced_ids(cluster).all(|id| self.is_responsive(now, id))
     }
 
     /// Returns whether another unfenced broker may have crashed. It may then have lost records, and must not replace `broker` as
     /// a leader. A metadata fetch alone proves nothing, because it can come from a restarted process that has not registered yet.
-    pub(crate) fn may_have_crashed_peer(&self, now: Timestamp, broker: NodeId, cluster: &ClusterImage) -> bool {
+    pub fn may_have_crashed_peer(&self, now: Timestamp, broker: NodeId, cluster: &ClusterImage) -> bool {
         let is_running = |id: NodeId| {
             let heartbeat = self.brokers.get(&id).and_then(|health| health.heartbeat);
             self.is_responsive(now, id) && is_within(heartbeat.map(|(at, _)| at), HEARTBEAT_GAP_MS_MAX, now)
@@ -221,11 +316,12 @@ impl ClusterHealth {
 
     fn are_most_responsive(&self, now: Timestamp, cluster: &ClusterImage) -> bool {
         let responsive = || unfenced_ids(cluster).filter(|id| self.is_responsive(now, *id));
-        2 * responsive().count() >= unfenced_ids(cluster).count() && responsive().any(|id| id != self.own_id)
+        outlier::is_outlier(responsive().count(), unfenced_ids(cluster).count())
+            && responsive().any(|id| id != self.own_id)
     }
 
     fn is_responsive(&self, now: Timestamp, broker: NodeId) -> bool {
-        let has_recent_contact = |health: &BrokerHealth| {
+        let has_recent_contact = |health: &BrokerHistory| {
             let period_ms = if health.is_monitored {
                 FETCH_GAP_MS_MAX
             } else {
@@ -236,42 +332,37 @@ impl ClusterHealth {
         broker == self.own_id || self.brokers.get(&broker).is_some_and(has_recent_contact)
     }
 
-    pub(crate) fn has_open_incident(&self, broker: NodeId) -> bool {
+    pub fn has_open_incident(&self, broker: NodeId) -> bool {
         self.brokers.get(&broker).is_some_and(|health| health.has_open_incident)
     }
 
     /// Records that the controller fences or demotes the broker.
-    pub(crate) fn open_incident(&mut self, now: Timestamp, broker: NodeId, symptom: Symptom) {
+    pub fn open_incident(&mut self, now: Timestamp, broker: NodeId, symptom: Symptom) {
         let health = self.brokers.entry(broker).or_default();
         if !self.is_enabled || health.has_open_incident {
             return;
         }
         health.count_incident(now);
-        health.silence_incidents += u32::from(matches!(symptom, Symptom::Silent { .. }));
+        health.silences += u32::from(matches!(symptom, Symptom::Silent { .. }));
         health.has_open_incident = true;
     }
 
     /// Starts the probation of a broker whose hung disk responds again.
-    pub(crate) fn on_disk_recovery(&mut self, now: Timestamp, broker: NodeId) {
-        let health = self.brokers.entry(broker).or_default();
-        if !is_within(health.disk_recovered_at.replace(now), DISK_RECOVERY_MS, now) {
-            health.count_incident(now);
-        }
+    pub fn on_disk_recovery(&mut self, now: Timestamp, broker: NodeId) {
+        self.brokers.entry(broker).or_default().count_incident(now);
     }
 
-    /// Returns whether the broker has been silent repeatedly and recently. Each return to an ISR would stall writes again.
-    pub(crate) fn is_flapping(&self, now: Timestamp, broker: NodeId) -> bool {
-        let health = self.brokers.get(&broker);
-        health.is_some_and(|health| health.silence_incidents > 1 && is_within(health.unstable_at, FLAPPING_MS, now))
-    }
-
-    /// Returns whether automatic leader rebalancing must skip the broker. The period quadruples with each incident.
-    pub(crate) fn is_on_probation(&self, now: Timestamp, broker: NodeId) -> bool {
+    /// Returns whether automatic leader rebalancing must skip the broker.
+    pub fn is_on_probation(&self, now: Timestamp, broker: NodeId) -> bool {
         self.brokers.get(&broker).is_some_and(|health| {
-            let period_ms = PROBATION_MS * 4_i64.pow(health.incidents.clamp(1, 4) - 1);
-            is_within(health.unstable_at, period_ms, now) || is_within(health.unreachable_at, PROBATION_MS, now)
+            health.probation.is_running(to_duration(now))
+                || is_within(health.unreachable_at, Probation::BASE.as_millis() as i64, now)
         })
     }
+}
+
+fn to_duration(time: Timestamp) -> Duration {
+    Duration::from_millis(time.0.try_into().unwrap_or(0))
 }
 
 fn unfenced_ids(cluster: &ClusterImage) -> impl Iterator<Item = NodeId> {
@@ -294,9 +385,5 @@ const RECHECK_MS_MIN: i64 = 50;
 const METADATA_PROGRESS_MS_MAX: i64 = 3_000;
 /// A short session timeout does not shorten the time that a broker needs to apply a large change.
 const METADATA_STALL_MS_MIN: i64 = 9_000;
-/// Replicas that return from a hung disk within this time of each other belong to one incident.
-const DISK_RECOVERY_MS: i64 = 5_000;
-const FLAPPING_MS: i64 = 15_000;
-const PROBATION_MS: i64 = 60_000;
-/// The stable period after which earlier incidents no longer count. It exceeds the longest probation.
-const INCIDENT_MEMORY_MS: i64 = 2 * 3_600_000;
+/// The time without a symptom after which an incident is over.
+const SETTLING_TIME: Duration = Duration::from_secs(15);

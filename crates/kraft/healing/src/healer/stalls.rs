@@ -1,35 +1,29 @@
 //! Decides whether writes are blocked by one stalled follower, or because no follower reaches this leader.
 //!
-//! The detector compares periodic samples of the partitions that have uncommitted records. It counts samples instead of
-//! reading a clock, so a pause of this process is no evidence. See docs/decisions/0031-self-healing.md.
+//! The detector compares periodic samples of the partitions that have uncommitted records.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_types::{NodeId, Offset, PartitionId, Uuid};
+use klamm_types::NodeId;
 
-/// The state of an in-sync follower of a partition that has uncommitted records.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct FollowerSample {
-    pub(crate) partition: (Uuid, PartitionId),
-    pub(crate) replica: NodeId,
-    /// The follower's log end offset; `None` until it has fetched the partition.
-    pub(crate) end: Option<Offset>,
-    /// Whether the follower has all records and still fetches.
-    pub(crate) is_current: bool,
-}
+use crate::FollowerSample;
+use crate::outlier::is_common_endpoint;
+
+/// A follower that has not fetched yet may still be creating its logs, so it gets this multiple of the stall timeout.
+pub(super) const UNFETCHED_FACTOR: u32 = 3;
 
 /// The result of a check for stalled followers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum StallVerdict {
+pub(super) enum StallVerdict {
     Inconclusive,
     /// These followers are stalled, while another one works.
     FollowersStalled(BTreeSet<NodeId>),
-    /// These followers are stalled, silent or affected by packet loss at this host, and none works.
+    /// These followers are stalled, and none works.
     LeaderUnreachable(BTreeSet<NodeId>),
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct StallDetector {
+pub(super) struct StallDetector {
     /// Each follower's last samples, and the number of consecutive checks that found no progress.
     followers: BTreeMap<NodeId, (BTreeSet<FollowerSample>, u64)>,
     /// The followers that recently stalled, each with the number of checks since. They may have left the ISRs already.
@@ -37,18 +31,19 @@ pub(crate) struct StallDetector {
 }
 
 impl StallDetector {
-    pub(crate) fn has_evidence(&self) -> bool {
+    pub(super) fn has_evidence(&self) -> bool {
         !self.followers.is_empty() || !self.recent.is_empty()
     }
 
     /// Evaluates one round of samples. A follower for which `is_monitored` holds is stalled after `checks_max` checks
     /// without progress in any sampled partition.
-    pub(crate) fn check(
+    pub(super) fn check(
         &mut self,
         samples: &[FollowerSample],
         checks_max: u64,
         is_monitored: impl Fn(NodeId) -> bool,
     ) -> StallVerdict {
+        let unfetched_checks_max = u64::from(UNFETCHED_FACTOR) * checks_max;
         let previous = std::mem::take(&mut self.followers);
         for sample in samples {
             self.followers.entry(sample.replica).or_default().0.insert(*sample);
@@ -62,23 +57,22 @@ impl StallDetector {
                 .filter(|(before, _)| !is_current && before.is_subset(current));
             *checks = unchanged.map_or(0, |(_, count)| count + 1);
             has_working_follower |= *checks == 0;
-            // A follower that has not fetched yet may still be creating its logs.
             let has_fetched = current.iter().any(|sample| sample.end.is_some());
-            let limit = if has_fetched { checks_max } else { 3 * checks_max };
+            let limit = if has_fetched { checks_max } else { unfetched_checks_max };
             if *checks >= limit && is_monitored(*replica) {
                 stalled.insert(*replica);
             }
         }
         self.recent.retain(|replica, age| {
             *age += 1;
-            *age <= 3 * checks_max && is_monitored(*replica)
+            *age <= unfetched_checks_max && is_monitored(*replica)
         });
         self.recent.extend(stalled.iter().map(|replica| (*replica, 0)));
         if stalled.is_empty() {
             StallVerdict::Inconclusive
         } else if has_working_follower {
             StallVerdict::FollowersStalled(stalled)
-        } else if stalled.len() == self.followers.len() && self.recent.len() > 1 {
+        } else if stalled.len() == self.followers.len() && is_common_endpoint(self.recent.len()) {
             StallVerdict::LeaderUnreachable(self.recent.keys().copied().collect())
         } else {
             StallVerdict::Inconclusive
@@ -88,6 +82,8 @@ impl StallDetector {
 
 #[cfg(test)]
 mod tests {
+    use klamm_types::{Offset, PartitionId, Uuid};
+
     use super::StallVerdict::{FollowersStalled, Inconclusive, LeaderUnreachable};
     use super::*;
 
