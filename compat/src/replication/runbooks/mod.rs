@@ -42,6 +42,9 @@ fn lost_disk(site: &mut Site<'_>) -> Result<()> {
     fs::remove_dir_all(broker.log_directory())?;
     site.operator.set("TOPIC", UNREPLICATED);
     site.operator.set("LINEAGE", 2);
+    site.operator.set("REPLICAS", 3);
+    site.operator.set("GROUP", "billing");
+    site.operator.set("PARTITION", 0);
     for line in commands(PAGE, "Lost disk")? {
         if line.starts_with("klamm server ") {
             start_with_kill(&mut site.cluster.nodes[FIRST_BROKER..=FIRST_BROKER])?;

@@ -88,7 +88,7 @@ impl Operator {
     }
 }
 
-/// Returns the commands in one section of a page in `docs/operating`.
+/// Returns the commands in one section of a page in `docs/operating`, except for diagnostic commands that are expected to fail.
 pub(super) fn commands(page: &str, heading: &str) -> Result<Vec<String>> {
     let text = fs::read_to_string(layout::project().join("docs/operating").join(page))?;
     let section = text
@@ -96,7 +96,11 @@ pub(super) fn commands(page: &str, heading: &str) -> Result<Vec<String>> {
         .find(|section| section.starts_with(heading))
         .unwrap_or_default();
     let blocks = section.split("```").filter_map(|part| part.strip_prefix("sh\n"));
-    let commands: Vec<String> = blocks.flat_map(str::lines).map(str::to_owned).collect();
+    let commands: Vec<String> = blocks
+        .flat_map(str::lines)
+        .filter(|line| !line.contains("# exits with "))
+        .map(str::to_owned)
+        .collect();
     ensure!(!commands.is_empty(), "{page} has no commands under {heading}");
     Ok(commands)
 }

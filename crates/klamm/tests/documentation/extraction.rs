@@ -3,6 +3,8 @@
 
 use std::path::Path;
 
+use super::output::ShownOutput;
+
 /// A user-facing document.
 pub(crate) struct Document {
     /// The document's path, relative to the project root.
@@ -14,7 +16,10 @@ pub(crate) struct Document {
 pub(crate) struct Block {
     /// The file and line of the block.
     pub(crate) location: String,
+    /// The second-level heading above the block.
+    pub(crate) heading: String,
     pub(crate) lines: Vec<String>,
+    pub(crate) output: ShownOutput,
 }
 
 impl Document {
@@ -45,7 +50,7 @@ impl Document {
         paths.map(|path| Self::read(root, &root.join(path))).into()
     }
 
-    fn read(root: &Path, path: &Path) -> Self {
+    pub(crate) fn read(root: &Path, path: &Path) -> Self {
         Self {
             path: path.strip_prefix(root).unwrap().display().to_string(),
             text: std::fs::read_to_string(path).unwrap(),
@@ -63,6 +68,7 @@ impl Document {
         // The opening fence of the current Markdown block.
         let mut fence: Option<&str> = None;
         let mut is_in_block = false;
+        let mut heading = "";
         for (index, line) in self.text.lines().enumerate() {
             let location = format!("{}:{}", self.path, index + 1);
             if let Some(opening) = line.trim_start().strip_prefix("```") {
@@ -73,6 +79,12 @@ impl Document {
                 is_in_block = false;
                 continue;
             }
+            if let Some(attributes) = fence.and_then(|opening| opening.strip_prefix("output")) {
+                let block = blocks.last_mut().expect("an output block follows an sh block");
+                block.output.push(attributes, line);
+                continue;
+            }
+            heading = line.strip_prefix("## ").unwrap_or(heading);
             let command = if self.is_markdown() {
                 (fence == Some("sh")).then_some(line)
             } else {
@@ -91,7 +103,9 @@ impl Document {
             if !is_in_block {
                 blocks.push(Block {
                     location,
+                    heading: heading.to_owned(),
                     lines: Vec::new(),
+                    output: ShownOutput::default(),
                 });
             }
             is_in_block = true;
@@ -121,6 +135,12 @@ fn is_command(line: &str) -> bool {
 pub(crate) fn takes_minutes(line: &str) -> bool {
     line.split_once('#')
         .is_some_and(|(_, comment)| comment.contains("minutes"))
+}
+
+/// Returns the exit code that a command's comment specifies, as in `# exits with 1`, or 0 without such a comment.
+pub(crate) fn expected_exit_code(line: &str) -> i32 {
+    line.split_once("# exits with ")
+        .map_or(0, |(_, code)| code.parse().unwrap())
 }
 
 const PROGRAMS: [&str; 6] = ["cargo", "klamm", "curl", "docker", "echo", "git"];

@@ -2,10 +2,14 @@
 //!
 //! [`extraction`] finds the commands, [`shell`] runs them, and [`recipe`] handles the document whose blocks build on
 //! each other. Only [`shell::Sandbox`] alters a command, replacing ports that may be in use and directories outside the
-//! test's own.
+//! test's own. [`operator`] follows the runbooks, and [`output`] checks the output that a document shows.
 
+mod backup;
+mod balancing;
 mod extraction;
 mod load;
+mod operator;
+mod output;
 mod recipe;
 mod recovery;
 mod securing;
@@ -16,6 +20,15 @@ use std::path::{Path, PathBuf};
 use extraction::Document;
 use klamm_tools::Tool;
 use shell::Sandbox;
+
+/// The documents whose blocks need a prepared cluster or depend on each other.
+const SEPARATELY_TESTED: [&str; 5] = [
+    backup::DOCUMENT,
+    balancing::DOCUMENT,
+    recipe::DOCUMENT,
+    recovery::DOCUMENT,
+    recovery::QUORUM_DOCUMENT,
+];
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -37,7 +50,7 @@ fn every_command_works_as_written() {
     let mut count = 0;
     for document in Document::all(&root()) {
         let blocks = document.blocks();
-        if [recipe::DOCUMENT, recovery::DOCUMENT, recovery::QUORUM_DOCUMENT].contains(&document.path.as_str()) {
+        if SEPARATELY_TESTED.contains(&document.path.as_str()) {
             continue;
         }
         for block in blocks {

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use klamm_testkit::{Signal, send_signal_to_group};
 
-use super::extraction::{Block, takes_minutes};
+use super::extraction::{Block, expected_exit_code, takes_minutes};
 use crate::process;
 
 /// The directory in which a block runs. It is inside the project, so that cargo finds it, and has copies of `bin` and
@@ -114,6 +114,7 @@ impl Sandbox {
     pub(crate) fn run(&self, block: &Block) {
         let mut variables = BTreeMap::new();
         let mut servers = Vec::new();
+        let mut printed = String::new();
         for line in block.lines.iter().filter(|line| !takes_minutes(line)) {
             let location = &block.location;
             if line.contains("=$(") {
@@ -121,8 +122,10 @@ impl Sandbox {
                 continue;
             }
             let mut running = self.start(&self.adapt(line), &variables);
-            if running.wait_for_outcome(location, line) == Outcome::Exited {
-                running.expect_success(location, line);
+            let outcome = running.wait_for_outcome(location, line);
+            printed += &running.output;
+            if outcome == Outcome::Exited {
+                running.check_exit_code(location, line);
                 continue;
             }
             // Run the commands that are printed for pasting.
@@ -137,6 +140,7 @@ impl Sandbox {
                 self.start(&line, &variables).finish(location, &line);
             }
         }
+        block.output.check(&block.location, &printed);
         for server in servers.into_iter().rev() {
             server.interrupt();
         }
@@ -214,19 +218,19 @@ impl RunningCommand {
         }
     }
 
-    fn finish(&mut self, location: &str, line: &str) {
+    pub(crate) fn finish(&mut self, location: &str, line: &str) {
         let outcome = self.wait_for_outcome(location, line);
         assert!(outcome == Outcome::Exited, "{location}: `{line}` started a server");
-        self.expect_success(location, line);
+        self.check_exit_code(location, line);
         // The test prints this output if a later command fails, because a successful command may have printed the cause.
         println!("{line}\n{}", self.output);
     }
 
-    fn expect_success(&mut self, location: &str, line: &str) {
+    fn check_exit_code(&mut self, location: &str, line: &str) {
         let status = self.child.wait().unwrap();
         assert!(
-            status.success(),
-            "{location}: `{line}` failed ({status}). Output:\n{}",
+            status.code() == Some(expected_exit_code(line)),
+            "{location}: `{line}` exited unexpectedly ({status}). Output:\n{}",
             self.output
         );
     }
