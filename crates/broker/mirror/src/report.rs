@@ -6,6 +6,7 @@
 
 use bytes::Bytes;
 use klamm_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+use klamm_protocol::private_tags::MIRROR_REPORT_TAG;
 use klamm_types::Uuid;
 use serde::{Deserialize, Serialize};
 
@@ -98,23 +99,29 @@ impl BrokerReport {
     pub fn request() -> DescribeLogDirsRequest {
         DescribeLogDirsRequest {
             topics: Some(Vec::new()),
-            unknown_tagged_fields: vec![(TAG, Bytes::new())],
+            unknown_tagged_fields: vec![(MIRROR_REPORT_TAG, Bytes::new())],
         }
     }
 
     pub fn is_requested(request: &DescribeLogDirsRequest) -> bool {
-        request.unknown_tagged_fields.iter().any(|(tag, _)| *tag == TAG)
+        request
+            .unknown_tagged_fields
+            .iter()
+            .any(|(tag, _)| *tag == MIRROR_REPORT_TAG)
     }
 
     /// Returns the report in a response, or `None` if the broker sent none or an invalid one.
     pub fn of(response: &DescribeLogDirsResponse) -> Option<Self> {
-        let (_, field) = response.unknown_tagged_fields.iter().find(|(tag, _)| *tag == TAG)?;
+        let (_, field) = response
+            .unknown_tagged_fields
+            .iter()
+            .find(|(tag, _)| *tag == MIRROR_REPORT_TAG)?;
         serde_json::from_slice(field).ok()
     }
 
     pub fn to_response(&self) -> DescribeLogDirsResponse {
         DescribeLogDirsResponse {
-            unknown_tagged_fields: vec![(TAG, to_json(self))],
+            unknown_tagged_fields: vec![(MIRROR_REPORT_TAG, to_json(self))],
             ..Default::default()
         }
     }
@@ -146,6 +153,3 @@ impl PartitionReport {
         Some(lag.max(0).unsigned_abs())
     }
 }
-
-/// The tag follows those of the broker heartbeat.
-const TAG: u32 = 0x4b57;

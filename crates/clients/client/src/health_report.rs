@@ -7,6 +7,7 @@
 
 use bytes::Bytes;
 use klamm_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+use klamm_protocol::private_tags::HEALTH_REPORT_TAG;
 
 use crate::requests;
 
@@ -21,16 +22,22 @@ pub struct HealthReport {
 
 impl HealthReport {
     pub fn request() -> DescribeLogDirsRequest {
-        requests::tagged_query(TAG, Bytes::new())
+        requests::tagged_query(HEALTH_REPORT_TAG, Bytes::new())
     }
 
     pub fn is_requested(request: &DescribeLogDirsRequest) -> bool {
-        request.unknown_tagged_fields.iter().any(|(tag, _)| *tag == TAG)
+        request
+            .unknown_tagged_fields
+            .iter()
+            .any(|(tag, _)| *tag == HEALTH_REPORT_TAG)
     }
 
     /// Returns the report in a response, or `None` if the broker sent none or an invalid one.
     pub fn of(response: &DescribeLogDirsResponse) -> Option<Self> {
-        let (_, field) = response.unknown_tagged_fields.iter().find(|(tag, _)| *tag == TAG)?;
+        let (_, field) = response
+            .unknown_tagged_fields
+            .iter()
+            .find(|(tag, _)| *tag == HEALTH_REPORT_TAG)?;
         let (impairment, disks) = std::str::from_utf8(field).ok()?.split_once('\n')?;
         let (is_blocked, directories) = disks.split_once('\n')?;
         Some(Self {
@@ -48,7 +55,7 @@ impl HealthReport {
             self.hung_directories.join("\n")
         );
         DescribeLogDirsResponse {
-            unknown_tagged_fields: vec![(TAG, Bytes::from(field))],
+            unknown_tagged_fields: vec![(HEALTH_REPORT_TAG, Bytes::from(field))],
             ..Default::default()
         }
     }
@@ -60,9 +67,6 @@ impl HealthReport {
         self.impairment.iter().cloned().chain(hung).collect()
     }
 }
-
-/// The tag follows that of the storage report.
-const TAG: u32 = 0x4b52;
 
 #[cfg(test)]
 mod tests {

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use klamm_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+use klamm_protocol::private_tags::LOAD_REPORT_TAG;
 use klamm_types::TopicPartition;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -31,7 +32,10 @@ pub enum LoadQuery {
 impl LoadQuery {
     /// Returns the query in a request, or `None` if the request does not ask for a report.
     pub fn of(request: &DescribeLogDirsRequest) -> Option<Self> {
-        let (_, field) = request.unknown_tagged_fields.iter().find(|(tag, _)| *tag == TAG)?;
+        let (_, field) = request
+            .unknown_tagged_fields
+            .iter()
+            .find(|(tag, _)| *tag == LOAD_REPORT_TAG)?;
         Some(if field.first() == Some(&1) {
             Self::LatencyAndTraffic
         } else {
@@ -40,14 +44,17 @@ impl LoadQuery {
     }
 
     pub fn to_tagged_field(self) -> (u32, Bytes) {
-        (TAG, vec![self as u8].into())
+        (LOAD_REPORT_TAG, vec![self as u8].into())
     }
 }
 
 impl LoadReport {
     /// Returns the report in a response, or `None` if the broker sent none or an invalid one.
     pub fn of(response: &DescribeLogDirsResponse) -> Option<Self> {
-        let (_, field) = response.unknown_tagged_fields.iter().find(|(tag, _)| *tag == TAG)?;
+        let (_, field) = response
+            .unknown_tagged_fields
+            .iter()
+            .find(|(tag, _)| *tag == LOAD_REPORT_TAG)?;
         let (micros, mut rest) = field.split_first_chunk()?;
         let mut traffic = Vec::new();
         while let Some((length, entry)) = rest.split_first() {
@@ -77,12 +84,9 @@ impl LoadReport {
             field.extend(name.partition.0.to_be_bytes());
             field.extend(bytes.to_be_bytes());
         }
-        (TAG, field.into())
+        (LOAD_REPORT_TAG, field.into())
     }
 }
-
-/// The tag is far above Apache Kafka's tags, which start at 0, and above its vendors' tags, which start at 10,000.
-const TAG: u32 = 0x4b50;
 
 #[cfg(test)]
 mod tests {

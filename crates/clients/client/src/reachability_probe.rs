@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use klamm_io::{Io, time};
 use klamm_protocol::messages::{ApiVersionsRequest, DescribeLogDirsRequest, DescribeLogDirsResponse};
+use klamm_protocol::private_tags::{PADDING_TAG, REACHABILITY_PROBE_TAG};
 use klamm_types::NodeId;
 
 use crate::{Connection, ConnectionConfig, Endpoint, requests, software_version_request};
@@ -25,18 +26,24 @@ impl ReachabilityProbe {
     pub fn request(broker: NodeId) -> DescribeLogDirsRequest {
         let mut field = broker.0.to_be_bytes().to_vec();
         field.resize(PADDED_BYTES, 0);
-        requests::tagged_query(TAG, Bytes::from(field))
+        requests::tagged_query(REACHABILITY_PROBE_TAG, Bytes::from(field))
     }
 
     /// Returns the broker to probe, or `None` for any other request.
     pub fn requested_broker(request: &DescribeLogDirsRequest) -> Option<NodeId> {
-        let (_, field) = request.unknown_tagged_fields.iter().find(|(tag, _)| *tag == TAG)?;
+        let (_, field) = request
+            .unknown_tagged_fields
+            .iter()
+            .find(|(tag, _)| *tag == REACHABILITY_PROBE_TAG)?;
         Some(NodeId(i32::from_be_bytes(*field.first_chunk::<4>()?)))
     }
 
     /// Returns whether the probe succeeded, or `None` if the recipient ran none.
     pub fn read_result(response: &DescribeLogDirsResponse) -> Option<bool> {
-        let (_, field) = response.unknown_tagged_fields.iter().find(|(tag, _)| *tag == TAG)?;
+        let (_, field) = response
+            .unknown_tagged_fields
+            .iter()
+            .find(|(tag, _)| *tag == REACHABILITY_PROBE_TAG)?;
         field.first().map(|result| *result == 1)
     }
 
@@ -44,7 +51,7 @@ impl ReachabilityProbe {
         let result = time::timeout(Self::TIMEOUT, Box::pin(self.is_reachable(io))).await;
         let field = vec![u8::from(result.unwrap_or(false))];
         DescribeLogDirsResponse {
-            unknown_tagged_fields: vec![(TAG, Bytes::from(field))],
+            unknown_tagged_fields: vec![(REACHABILITY_PROBE_TAG, Bytes::from(field))],
             ..Default::default()
         }
     }
@@ -62,7 +69,7 @@ impl ReachabilityProbe {
         let mut request = software_version_request();
         request
             .unknown_tagged_fields
-            .push((TAG, Bytes::from(vec![0_u8; PADDED_BYTES])));
+            .push((PADDING_TAG, Bytes::from(vec![0_u8; PADDED_BYTES])));
         request
     }
 
@@ -70,12 +77,10 @@ impl ReachabilityProbe {
     pub fn response_padding(request: &ApiVersionsRequest) -> Option<(u32, Bytes)> {
         let mut fields = request.unknown_tagged_fields.iter();
         fields
-            .find(|(tag, field)| *tag == TAG && field.len() <= PADDED_BYTES)
+            .find(|(tag, field)| *tag == PADDING_TAG && field.len() <= PADDED_BYTES)
             .cloned()
     }
 }
 
-/// The tag follows that of the health report.
-const TAG: u32 = 0x4b53;
 /// The size exceeds a jumbo frame.
 const PADDED_BYTES: usize = 10_000;

@@ -5,32 +5,37 @@
 
 use bytes::Bytes;
 use klamm_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use klamm_protocol::private_tags::SOFTWARE_VERSION_TAG;
 
 /// Builds an ApiVersions request that also requests the Klamm version.
 pub fn software_version_request() -> ApiVersionsRequest {
     ApiVersionsRequest {
         client_software_name: "klamm".to_owned(),
         client_software_version: VERSION.to_owned(),
-        unknown_tagged_fields: vec![(TAG, Bytes::new())],
+        unknown_tagged_fields: vec![(SOFTWARE_VERSION_TAG, Bytes::new())],
         ..Default::default()
     }
 }
 
 /// Returns the tagged field to add to the response, or `None` if `request` does not request the version.
 pub fn software_version_field(request: &ApiVersionsRequest) -> Option<(u32, Bytes)> {
-    let is_requested = request.unknown_tagged_fields.iter().any(|(tag, _)| *tag == TAG);
-    is_requested.then(|| (TAG, Bytes::from_static(VERSION.as_bytes())))
+    let is_requested = request
+        .unknown_tagged_fields
+        .iter()
+        .any(|(tag, _)| *tag == SOFTWARE_VERSION_TAG);
+    is_requested.then(|| (SOFTWARE_VERSION_TAG, Bytes::from_static(VERSION.as_bytes())))
 }
 
 /// Returns the Klamm version in a response, or `None` if the broker did not report one.
 pub fn read_software_version(response: &ApiVersionsResponse) -> Option<&str> {
-    let (_, version) = response.unknown_tagged_fields.iter().find(|(tag, _)| *tag == TAG)?;
+    let (_, version) = response
+        .unknown_tagged_fields
+        .iter()
+        .find(|(tag, _)| *tag == SOFTWARE_VERSION_TAG)?;
     std::str::from_utf8(version).ok()
 }
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// The tag is far above Apache Kafka's tags, which start at 0, and above its vendors' tags, which start at 10,000.
-const TAG: u32 = 0x4b4c;
 
 #[cfg(test)]
 mod tests {

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use klamm_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+use klamm_protocol::private_tags::STORAGE_REPORT_TAG;
 
 use crate::requests;
 
@@ -33,16 +34,22 @@ pub struct StrayData {
 impl StorageReport {
     /// Builds a request for the report and the log directories. It selects no partition, so the response stays small.
     pub fn request() -> DescribeLogDirsRequest {
-        requests::tagged_query(TAG, Bytes::new())
+        requests::tagged_query(STORAGE_REPORT_TAG, Bytes::new())
     }
 
     pub fn is_requested(request: &DescribeLogDirsRequest) -> bool {
-        request.unknown_tagged_fields.iter().any(|(tag, _)| *tag == TAG)
+        request
+            .unknown_tagged_fields
+            .iter()
+            .any(|(tag, _)| *tag == STORAGE_REPORT_TAG)
     }
 
     /// Returns the report in a response, or `None` if the broker sent none or an invalid one.
     pub fn of(response: &DescribeLogDirsResponse) -> Option<Self> {
-        let (_, field) = response.unknown_tagged_fields.iter().find(|(tag, _)| *tag == TAG)?;
+        let (_, field) = response
+            .unknown_tagged_fields
+            .iter()
+            .find(|(tag, _)| *tag == STORAGE_REPORT_TAG)?;
         let (problems, rest) = split_text(field)?;
         let (corrupt_segments, mut rest) = rest.split_first_chunk()?;
         let mut strays = BTreeMap::new();
@@ -76,7 +83,7 @@ impl StorageReport {
             field.extend(strays.directories.to_be_bytes());
             field.extend(strays.bytes.to_be_bytes());
         }
-        (TAG, field.into())
+        (STORAGE_REPORT_TAG, field.into())
     }
 }
 
@@ -90,9 +97,6 @@ fn split_text(bytes: &[u8]) -> Option<(&str, &[u8])> {
     let (text, rest) = rest.split_at_checked(usize::try_from(u32::from_be_bytes(*length)).ok()?)?;
     Some((std::str::from_utf8(text).ok()?, rest))
 }
-
-/// The tag follows that of the load report.
-const TAG: u32 = 0x4b51;
 
 #[cfg(test)]
 mod tests {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use klamm_io::{Io, time};
 use klamm_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+use klamm_protocol::private_tags::VOTER_PROBE_TAG;
 use klamm_types::NodeId;
 
 use crate::{Connection, ConnectionConfig, Endpoint, requests};
@@ -22,18 +23,24 @@ impl VoterProbe {
     pub const TIMEOUT: Duration = Duration::from_secs(3);
 
     pub fn request(voter: NodeId) -> DescribeLogDirsRequest {
-        requests::tagged_query(TAG, Bytes::copy_from_slice(&voter.0.to_be_bytes()))
+        requests::tagged_query(VOTER_PROBE_TAG, Bytes::copy_from_slice(&voter.0.to_be_bytes()))
     }
 
     /// Returns the voter to probe, or `None` for any other request.
     pub fn requested_voter(request: &DescribeLogDirsRequest) -> Option<NodeId> {
-        let (_, field) = request.unknown_tagged_fields.iter().find(|(tag, _)| *tag == TAG)?;
+        let (_, field) = request
+            .unknown_tagged_fields
+            .iter()
+            .find(|(tag, _)| *tag == VOTER_PROBE_TAG)?;
         Some(NodeId(i32::from_be_bytes(*field.first_chunk::<4>()?)))
     }
 
     /// Returns whether the voter is reachable, or `None` if the broker ran no probe.
     pub fn read_result(response: &DescribeLogDirsResponse) -> Option<bool> {
-        let (_, field) = response.unknown_tagged_fields.iter().find(|(tag, _)| *tag == TAG)?;
+        let (_, field) = response
+            .unknown_tagged_fields
+            .iter()
+            .find(|(tag, _)| *tag == VOTER_PROBE_TAG)?;
         field.first().map(|result| *result == 1)
     }
 
@@ -46,10 +53,8 @@ impl VoterProbe {
             Err(_) => false,
         };
         DescribeLogDirsResponse {
-            unknown_tagged_fields: vec![(TAG, Bytes::from(vec![u8::from(is_reachable)]))],
+            unknown_tagged_fields: vec![(VOTER_PROBE_TAG, Bytes::from(vec![u8::from(is_reachable)]))],
             ..Default::default()
         }
     }
 }
-
-const TAG: u32 = 0x4b5a;

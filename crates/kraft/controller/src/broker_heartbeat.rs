@@ -6,11 +6,12 @@
 //! (KIP-858), and version 2 adds cordoned ones (KIP-1066).
 
 use klamm_healing::Heartbeat;
-use klamm_metadata::{BrokerRegistration, FORCE_FENCING_TAG, SESSION_TIMEOUT_TAG, STAY_DEMOTED_TAG};
+use klamm_metadata::BrokerRegistration;
 use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use klamm_protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 use klamm_protocol::messages::broker_registration_change_record::BrokerRegistrationChangeRecord;
+use klamm_protocol::private_tags::{FORCE_FENCING_TAG, SESSION_TIMEOUT_TAG, STAY_DEMOTED_TAG};
 use klamm_types::{BrokerEpoch, ErrorCode, NodeId, Offset, Timestamp, Uuid};
 
 use crate::controller::Decision;

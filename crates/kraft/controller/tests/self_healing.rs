@@ -2,8 +2,8 @@
 //! controller's process.
 
 use klamm_controller::Connectivity;
-use klamm_metadata::STAY_DEMOTED_TAG;
 use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
+use klamm_protocol::private_tags::STAY_DEMOTED_TAG;
 
 use crate::cluster::Cluster;
 use crate::connections::{advance, is_fenced, report_connectivity};
@@ -114,7 +114,7 @@ fn the_session_timeout_is_reported_only_on_request() {
     let mut cluster = start(&[1], "broker.session.timeout.ms=30000");
     assert!(cluster.heartbeat(1).unknown_tagged_fields.is_empty());
     let request = BrokerHeartbeatRequest {
-        unknown_tagged_fields: vec![(klamm_metadata::SESSION_TIMEOUT_TAG, Default::default())],
+        unknown_tagged_fields: vec![(klamm_protocol::private_tags::SESSION_TIMEOUT_TAG, Default::default())],
         ..cluster.heartbeat_request(1)
     };
     let response: klamm_protocol::messages::BrokerHeartbeatResponse = cluster.request_response(request);
@@ -138,7 +138,7 @@ fn forced_fencing_spares_the_last_in_sync_replica_of_a_replicated_partition() {
         }
         assert!(is_fenced(&cluster, 2) && !is_fenced(&cluster, 1));
         cluster.request(BrokerHeartbeatRequest {
-            unknown_tagged_fields: vec![(klamm_metadata::FORCE_FENCING_TAG, Default::default())],
+            unknown_tagged_fields: vec![(klamm_protocol::private_tags::FORCE_FENCING_TAG, Default::default())],
             ..stuck
         });
         assert_eq!(is_fenced(&cluster, 1), replicas == 1);

@@ -13,7 +13,6 @@ mod config;
 mod delta;
 mod error;
 mod feature;
-mod heartbeat_tags;
 mod image;
 mod loader;
 mod node_list;
@@ -31,7 +30,6 @@ pub use feature::{
     ELIGIBLE_LEADER_REPLICAS_VERSION, FEATURES, Feature, FeatureLevel, GROUP_VERSION, KRAFT_VERSION, METADATA_VERSION,
     MetadataVersion, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_VERSION, VersionRange,
 };
-pub use heartbeat_tags::{FORCE_FENCING_TAG, SESSION_TIMEOUT_TAG, STAY_DEMOTED_TAG};
 pub use image::{FeaturesImage, MetadataImage};
 pub use loader::MetadataLoader;
 pub use node_list::{NodeList, UsuallyEmptyNodeList};

@@ -12,6 +12,7 @@ pub mod json;
 mod message;
 #[path = "generated/mod.rs"]
 pub mod messages;
+pub mod private_tags;
 pub mod record;
 pub mod wire;
 

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use klamm_metadata::{FORCE_FENCING_TAG, SESSION_TIMEOUT_TAG, STAY_DEMOTED_TAG};
 use klamm_protocol::UnknownTaggedFields;
 use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use klamm_protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
+use klamm_protocol::private_tags::{FORCE_FENCING_TAG, SESSION_TIMEOUT_TAG, STAY_DEMOTED_TAG};
 use klamm_types::{BrokerEpoch, Uuid};
 use tracing::warn;
 

@@ -17,6 +17,7 @@ use klamm_protocol::messages::alter_share_group_offsets_request::{
 use klamm_protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
+use klamm_protocol::private_tags::MIRROR_FENCE_TAG;
 use klamm_types::{ErrorCode, TopicPartition};
 
 use super::groups::LocatedGroup;
@@ -40,7 +41,7 @@ impl CommitFence {
 
     /// Returns the fence in the tagged fields of a request, or `None` if the request is not from a mirror.
     pub fn of(fields: &[(u32, Bytes)]) -> Option<Self> {
-        let (_, field) = fields.iter().find(|(tag, _)| *tag == TAG)?;
+        let (_, field) = fields.iter().find(|(tag, _)| *tag == MIRROR_FENCE_TAG)?;
         Some(Self(field.clone()))
     }
 
@@ -79,7 +80,7 @@ pub(super) async fn send(round: &Round<'_>, group: &LocatedGroup, commits: &Comm
             .filter_map(|(partition, _)| round.entry(&partition.topic)),
     );
     let group_id = group.key.id.clone();
-    let unknown_tagged_fields = vec![(TAG, fence.0)];
+    let unknown_tagged_fields = vec![(MIRROR_FENCE_TAG, fence.0)];
     if group.key.is_share {
         let request = AlterShareGroupOffsetsRequest {
             group_id,
@@ -154,7 +155,6 @@ pub(super) const OFFSETS_PER_REQUEST_MAX: usize = 200;
 /// The name of a topic's entry is shorter than 512 bytes.
 const FENCE_BYTES_MAX: usize = OFFSETS_PER_REQUEST_MAX * 512;
 const LAST_VERSION_BY_NAME: i16 = 9;
-const TAG: u32 = 0x4b5b;
 
 #[cfg(test)]
 mod tests {

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use klamm_client::requests;
 use klamm_io::{Io, TaskKind, time};
 use klamm_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+use klamm_protocol::private_tags::BROKER_ACTIVITY_TAG;
 use klamm_replica::{RemoteUsage, ReplicaManager, Traffic};
 use klamm_types::{Timestamp, TopicName};
 use parking_lot::Mutex;
@@ -61,18 +62,24 @@ type Counters = BTreeMap<TopicName, Traffic>;
 impl Activity {
     /// Builds a DescribeLogDirs request that asks only for the broker's activity and names no partitions.
     pub fn request() -> DescribeLogDirsRequest {
-        requests::tagged_query(TAG, Bytes::new())
+        requests::tagged_query(BROKER_ACTIVITY_TAG, Bytes::new())
     }
 
     /// Extracts the activity. Returns `None` if the broker is Apache Kafka or has no console, or if the requester lacks
     /// ClusterAction.
     pub fn from_response(response: &DescribeLogDirsResponse) -> Option<Self> {
-        let (_, json) = response.unknown_tagged_fields.iter().find(|(tag, _)| *tag == TAG)?;
+        let (_, json) = response
+            .unknown_tagged_fields
+            .iter()
+            .find(|(tag, _)| *tag == BROKER_ACTIVITY_TAG)?;
         serde_json::from_slice(json).ok()
     }
 
     pub(crate) fn is_requested(request: &DescribeLogDirsRequest) -> bool {
-        request.unknown_tagged_fields.iter().any(|(tag, _)| *tag == TAG)
+        request
+            .unknown_tagged_fields
+            .iter()
+            .any(|(tag, _)| *tag == BROKER_ACTIVITY_TAG)
     }
 
     /// Records the period that ends at `now`, in which the counters went from `before` to `after`.
@@ -145,7 +152,7 @@ impl TrafficMeter {
                 },
             );
         }
-        Some((TAG, serde_json::to_vec(&activity).ok()?.into()))
+        Some((BROKER_ACTIVITY_TAG, serde_json::to_vec(&activity).ok()?.into()))
     }
 
     async fn run(self: Arc<Self>, io: Io, replicas: Arc<ReplicaManager>) {
@@ -171,9 +178,6 @@ impl TrafficMeter {
 pub const TRAFFIC_PERIOD: Duration = Duration::from_secs(10);
 const PERIOD_MS: i64 = TRAFFIC_PERIOD.as_millis() as i64;
 const HISTORY_MS: i64 = 3_600_000;
-/// The tag of the activity field. It is far above Apache Kafka's tags, which start at 0, and above its vendors' tags, which
-/// start at 10,000.
-const TAG: u32 = 0x4b4c;
 
 #[cfg(test)]
 mod tests {

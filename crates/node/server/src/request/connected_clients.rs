@@ -12,6 +12,7 @@ use bytes::Bytes;
 use klamm_client::requests;
 use klamm_protocol::ApiKey;
 use klamm_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+use klamm_protocol::private_tags::CONNECTED_CLIENTS_TAG;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -69,18 +70,24 @@ struct ConnectionUsage {
 impl ClientList {
     /// Builds a DescribeLogDirs request for the broker's clients that names no partitions.
     pub fn request() -> DescribeLogDirsRequest {
-        requests::tagged_query(TAG, Bytes::new())
+        requests::tagged_query(CONNECTED_CLIENTS_TAG, Bytes::new())
     }
 
     /// Extracts the clients. Returns `None` if the broker is Apache Kafka or has no console, or if the requester lacks
     /// ClusterAction.
     pub fn from_response(response: &DescribeLogDirsResponse) -> Option<Self> {
-        let (_, json) = response.unknown_tagged_fields.iter().find(|(tag, _)| *tag == TAG)?;
+        let (_, json) = response
+            .unknown_tagged_fields
+            .iter()
+            .find(|(tag, _)| *tag == CONNECTED_CLIENTS_TAG)?;
         serde_json::from_slice(json).ok()
     }
 
     pub(crate) fn is_requested(request: &DescribeLogDirsRequest) -> bool {
-        request.unknown_tagged_fields.iter().any(|(tag, _)| *tag == TAG)
+        request
+            .unknown_tagged_fields
+            .iter()
+            .any(|(tag, _)| *tag == CONNECTED_CLIENTS_TAG)
     }
 }
 
@@ -104,7 +111,7 @@ impl ConnectedClients {
 
     /// Encodes the clients as the tagged field of a DescribeLogDirs response.
     pub(crate) fn to_tagged_field(&self) -> Option<(u32, Bytes)> {
-        Some((TAG, serde_json::to_vec(&self.list()).ok()?.into()))
+        Some((CONNECTED_CLIENTS_TAG, serde_json::to_vec(&self.list()).ok()?.into()))
     }
 
     fn list(&self) -> ClientList {
@@ -173,8 +180,6 @@ fn truncate(text: &str) -> String {
     text[..text.floor_char_boundary(NAME_BYTES_MAX)].to_owned()
 }
 
-/// The tag of the client list, which follows the tag of the broker's activity.
-const TAG: u32 = 0x4b4d;
 const LISTED_MAX: usize = 1000;
 const NAME_BYTES_MAX: usize = 256;
 

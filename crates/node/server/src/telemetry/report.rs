@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use klamm_client::requests;
 use klamm_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+use klamm_protocol::private_tags::TELEMETRY_REPORT_TAG;
 use serde::{Deserialize, Serialize};
 
 /// Selects the values that the clients of one group have pushed.
@@ -56,7 +57,10 @@ pub struct ReportedValue {
 impl TelemetryQuery {
     /// Builds a DescribeLogDirs request that carries this query and names no partitions.
     pub fn to_request(&self) -> DescribeLogDirsRequest {
-        requests::tagged_query(TAG, serde_json::to_vec(self).unwrap_or_default().into())
+        requests::tagged_query(
+            TELEMETRY_REPORT_TAG,
+            serde_json::to_vec(self).unwrap_or_default().into(),
+        )
     }
 
     pub(crate) fn from_request(request: &DescribeLogDirsRequest) -> Option<Self> {
@@ -75,13 +79,13 @@ impl GroupTelemetry {
     }
 
     pub(crate) fn to_tagged_field(&self) -> Option<(u32, Bytes)> {
-        Some((TAG, serde_json::to_vec(self).ok()?.into()))
+        Some((TELEMETRY_REPORT_TAG, serde_json::to_vec(self).ok()?.into()))
     }
 }
 
 fn tagged_field(fields: &[(u32, Bytes)]) -> Option<&Bytes> {
-    fields.iter().find(|(tag, _)| *tag == TAG).map(|(_, json)| json)
+    fields
+        .iter()
+        .find(|(tag, _)| *tag == TELEMETRY_REPORT_TAG)
+        .map(|(_, json)| json)
 }
-
-/// The tag of the query and of its response, which follows the tag of the client list.
-const TAG: u32 = 0x4b4e;

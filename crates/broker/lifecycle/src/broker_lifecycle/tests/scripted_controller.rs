@@ -153,7 +153,7 @@ impl Script {
             is_fenced,
             should_shut_down,
             unknown_tagged_fields: vec![(
-                klamm_metadata::SESSION_TIMEOUT_TAG,
+                klamm_protocol::private_tags::SESSION_TIMEOUT_TAG,
                 30_000_i64.to_be_bytes().to_vec().into(),
             )],
             ..BrokerHeartbeatResponse::default()

@@ -1,0 +1,50 @@
+//! A table of the tagged fields (KIP-482) that Klamm adds to Kafka's messages. Apache Kafka ignores them.
+//!
+//! The tags are far above Apache Kafka's, which start at 0, and above its vendors', which start at 10,000. Nodes of different
+//! releases exchange them, so a tag never changes and is never reused for another field of the same API.
+
+/// Declares the tags of each API in increasing order, which the compiler checks, so that no API has a tag twice.
+macro_rules! private_tags {
+    ($($api:ident { $($(#[$doc:meta])* $name:ident = $tag:literal;)+ })+) => {$(
+        $($(#[$doc])* pub const $name: u32 = $tag;)+
+        const _: () = assert!(is_increasing(&[$($tag),+]), concat!("the tags of ", stringify!($api), " must increase"));
+    )+};
+}
+
+private_tags! {
+    ApiVersions {
+        SOFTWARE_VERSION_TAG = 0x4b4c;
+        PADDING_TAG = 0x4b53;
+    }
+    BrokerHeartbeat {
+        /// An empty field by which a broker requests that automatic leader rebalancing skips it.
+        STAY_DEMOTED_TAG = 0x4b54;
+        /// An empty field by which a broker requests to be fenced even though its unreplicated partitions then go offline.
+        FORCE_FENCING_TAG = 0x4b55;
+        /// An empty field by which a broker requests the controller's `broker.session.timeout.ms`. The response has it as an INT64.
+        SESSION_TIMEOUT_TAG = 0x4b56;
+    }
+    DescribeLogDirs {
+        BROKER_ACTIVITY_TAG = 0x4b4c;
+        CONNECTED_CLIENTS_TAG = 0x4b4d;
+        TELEMETRY_REPORT_TAG = 0x4b4e;
+        LOAD_REPORT_TAG = 0x4b50;
+        STORAGE_REPORT_TAG = 0x4b51;
+        HEALTH_REPORT_TAG = 0x4b52;
+        REACHABILITY_PROBE_TAG = 0x4b53;
+        MIRROR_REPORT_TAG = 0x4b57;
+        SOURCE_PROBE_TAG = 0x4b58;
+        VOTER_PROBE_TAG = 0x4b5a;
+    }
+    OffsetCommit {
+        /// AlterShareGroupOffsets has the same field.
+        MIRROR_FENCE_TAG = 0x4b5b;
+    }
+}
+
+const fn is_increasing(tags: &[u32]) -> bool {
+    match tags {
+        [first, second, ..] => *first < *second && is_increasing(tags.split_at(1).1),
+        _ => true,
+    }
+}
