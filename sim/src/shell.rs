@@ -111,12 +111,12 @@ async fn execute(io: Io, words: &[String], out: &mut Vec<u8>, err: &mut Vec<u8>)
     let tool = &words[0];
     let args = &words[1..];
     if tool != "remote" {
-        return Box::pin(klamm_tools::execute(tool, args, &mut Terminal::in_memory(out, err, io))).await;
+        return klamm_tools::execute(tool, args, &mut Terminal::in_memory(out, err, io)).await;
     }
     let printed = Arc::new(Mutex::new(String::new()));
     let sink = printed.clone();
     let print = Box::new(move |line: &str| sink.lock().extend([line, "\n"]));
-    let result = Box::pin(klamm::execute_remote_command(&io, args, print)).await;
+    let result = klamm::execute_remote_command(&io, args, print).await;
     out.extend(printed.lock().bytes());
     if let Err(error) = &result {
         err.extend(format!("{error:#}").bytes());

@@ -26,6 +26,6 @@ pub(crate) async fn spawn_node(io: &Io, config: Arc<NodeConfig>) -> Result<Node,
 pub(crate) async fn run_tool(io: Io, tool: &str, args: &[String]) -> (u8, String, String) {
     let mut out = Vec::new();
     let mut err = Vec::new();
-    let code = Box::pin(execute(tool, args, &mut Terminal::in_memory(&mut out, &mut err, io))).await;
+    let code = execute(tool, args, &mut Terminal::in_memory(&mut out, &mut err, io)).await;
     (code, String::from_utf8(out).unwrap(), String::from_utf8(err).unwrap())
 }

@@ -3,7 +3,7 @@
 use std::io::{BufReader, BufWriter, IsTerminal, Write, stderr, stdin, stdout};
 use std::process::ExitCode;
 
-use klamm_io::Io;
+use klamm_io::{Io, LocalBoxFuture};
 use klamm_lifecycle::LocalSource;
 
 use crate::catalog::{CommandLine, Tool, command_line_of, dispatch};
@@ -42,7 +42,11 @@ pub fn run(tool: &str, args: &[String]) -> ExitCode {
 }
 
 /// Runs a tool on the given streams and returns its exit code, which is 1 for an unknown tool.
-pub async fn execute(tool: &str, args: &[String], terminal: &mut Terminal<'_>) -> u8 {
+pub fn execute<'a>(tool: &'a str, args: &'a [String], terminal: &'a mut Terminal<'_>) -> LocalBoxFuture<'a, u8> {
+    Box::pin(execute_and_report(tool, args, terminal))
+}
+
+async fn execute_and_report(tool: &str, args: &[String], terminal: &mut Terminal<'_>) -> u8 {
     let Err(failure) = dispatch(tool, args, terminal).await else {
         return 0;
     };

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_config::{Endpoint, NodeConfig};
-use klamm_io::{FatalError, Io, Net, SocketAddr, time};
+use klamm_io::{BoxFuture, FatalError, Io, Net, SocketAddr, time};
 use klamm_lifecycle::LocalSource;
 use klamm_metadata::BrokerRegistration;
 use klamm_quorum::{ChangeLog, MetadataCache, MetadataPublisher, PublishedImage, QuorumHandle, SnapshotConfig};
@@ -55,15 +55,17 @@ pub struct Node {
 
 impl Node {
     /// Starts a node. On return, a broker serves clients and a controller is active or on standby.
-    pub async fn start(mut io: Io, options: NodeOptions) -> Result<Self, StartError> {
-        io.net = Net::with_address_cache(&io);
-        let tasks = io.tasks.clone();
-        tokio::select! {
-            biased;
-            started = Box::pin(Self::start_roles(io, options)) => started,
-            // Abort startup on a fatal error, because startup could otherwise wait forever for the failed task.
-            fatal = tasks.fatal() => Err(StartError::Failed(fatal.reason)),
-        }
+    pub fn start(mut io: Io, options: NodeOptions) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(async move {
+            io.net = Net::with_address_cache(&io);
+            let tasks = io.tasks.clone();
+            tokio::select! {
+                biased;
+                started = Box::pin(Self::start_roles(io, options)) => started,
+                // Abort startup on a fatal error, because startup could otherwise wait forever for the failed task.
+                fatal = tasks.fatal() => Err(StartError::Failed(fatal.reason)),
+            }
+        })
     }
 
     async fn start_roles(io: Io, options: NodeOptions) -> Result<Self, StartError> {

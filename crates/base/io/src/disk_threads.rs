@@ -11,6 +11,7 @@
 //! The queues are bounded: the submitter waits when one is full, which provides backpressure. In the simulator a job
 //! runs on the submitting task, so that the seed determines the order.
 
+use std::any::Any;
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::io;
@@ -84,7 +85,7 @@ impl DiskThreads {
         F: FnOnce() -> T + Send + 'static,
     {
         match &self.0 {
-            Kind::Pool { jobs, .. } => jobs.submit(job).await.join().await,
+            Kind::Pool { jobs, .. } => downcast(jobs.run(erase(job)).await),
             Kind::Inline => job(),
             #[cfg(feature = "sim")]
             Kind::Sim(random) => {
@@ -104,7 +105,7 @@ impl DiskThreads {
         F: FnOnce() -> T + Send + 'static,
     {
         match &self.0 {
-            Kind::Pool { quorum, .. } => quorum.submit(job).await.join().await,
+            Kind::Pool { quorum, .. } => downcast(quorum.run(erase(job)).await),
             _ => self.run(job).await,
         }
     }
@@ -116,7 +117,7 @@ impl DiskThreads {
         F: FnOnce() -> T + Send + 'static,
     {
         match &self.0 {
-            Kind::Pool { compute, .. } => compute.submit(job).await.join().await,
+            Kind::Pool { compute, .. } => downcast(compute.run(erase(job)).await),
             _ => self.run(job).await,
         }
     }
@@ -129,7 +130,7 @@ impl DiskThreads {
         F: FnOnce() -> T + Send + 'static,
     {
         match &self.0 {
-            Kind::Pool { cold_reads, .. } => cold_reads.submit(job).await.join().await,
+            Kind::Pool { cold_reads, .. } => downcast(cold_reads.run(erase(job)).await),
             _ => self.run(job).await,
         }
     }
@@ -147,7 +148,7 @@ impl DiskThreads {
         let caller = Arc::new(());
         let waiting = Arc::downgrade(&caller);
         let job = move || waiting.upgrade().map(|_| job());
-        let found = searches.submit(job).await.join().await;
+        let found: Option<T> = downcast(searches.run(erase(job)).await);
         drop(caller);
         found.expect("a search is skipped only if its caller was cancelled")
     }
@@ -165,7 +166,7 @@ impl DiskThreads {
         let start = || Pool::start("klamm-caller", REMOTE_CALL_THREADS, REMOTE_CALLS_QUEUED_MAX, false).ok();
         // Fall back to the general pool if no more threads can be created.
         let pool = remote_calls.0.get_or_init(start).as_ref().unwrap_or(jobs);
-        pool.submit(job).await.join().await
+        downcast(pool.run(erase(job)).await)
     }
 
     /// Runs `jobs` in parallel, each as with [`Self::run`], and returns their results in the same order.
@@ -183,10 +184,10 @@ impl DiskThreads {
         };
         let mut submitted = Vec::new();
         for job in jobs {
-            submitted.push(pool.submit(job).await);
+            submitted.push(pool.submit(erase(job)).await);
         }
         for job in submitted {
-            values.push(job.join().await);
+            values.push(downcast(job.join().await));
         }
         values
     }
@@ -324,12 +325,12 @@ impl Pool {
         Ok(())
     }
 
+    async fn run(&self, job: ErasedJob) -> ErasedValue {
+        self.submit(job).await.join().await
+    }
+
     /// Queues `job`, waiting for a free slot if the queue is full.
-    async fn submit<T, F>(&self, job: F) -> JobHandle<T>
-    where
-        T: Send + 'static,
-        F: FnOnce() -> T + Send + 'static,
-    {
+    async fn submit(&self, job: ErasedJob) -> JobHandle {
         let permit = Arc::clone(&self.free_slots).acquire_owned().await;
         let (sender, receiver) = oneshot::channel();
         self.shared.push(Box::new(move || {
@@ -394,11 +395,25 @@ struct Pool {
 #[derive(Debug, Default)]
 struct RemoteCallPool(OnceLock<Option<Arc<Pool>>>);
 
-/// A job that is queued or running.
-struct JobHandle<T>(oneshot::Receiver<thread::Result<T>>);
+/// A job without its type, so that the code that queues it and returns its value is compiled once.
+type ErasedJob = Box<dyn FnOnce() -> ErasedValue + Send>;
+type ErasedValue = Box<dyn Any + Send>;
 
-impl<T> JobHandle<T> {
-    async fn join(self) -> T {
+fn erase<T: Send + 'static>(job: impl FnOnce() -> T + Send + 'static) -> ErasedJob {
+    Box::new(move || Box::new(job()))
+}
+
+fn downcast<T: 'static>(value: ErasedValue) -> T {
+    *value
+        .downcast()
+        .expect("a job must return the type that its submitter awaits")
+}
+
+/// A job that is queued or running.
+struct JobHandle(oneshot::Receiver<thread::Result<ErasedValue>>);
+
+impl JobHandle {
+    async fn join(self) -> ErasedValue {
         match self.0.await {
             Ok(Ok(value)) => value,
             Ok(Err(panic)) => resume_unwind(panic),

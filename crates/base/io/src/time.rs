@@ -71,18 +71,26 @@ impl<F: Future> Future for Timeout<F> {
     type Output = Result<F::Output, Elapsed>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let mut this = self.project();
+        let this = self.project();
         if let Poll::Ready(output) = this.future.poll(context) {
             return Poll::Ready(Ok(output));
         }
-        if this.sleep.is_none() {
-            let sleep = unconstrained(tokio::time::sleep(*this.duration));
-            this.sleep.set(Some(sleep));
-        }
-        match this.sleep.as_pin_mut() {
-            Some(sleep) => sleep.poll(context).map(|()| Err(Elapsed)),
-            None => Poll::Pending,
-        }
+        poll_timer(this.sleep, *this.duration, context).map(Err)
+    }
+}
+
+/// Starts the timer if necessary. This is not generic, so that the hundreds of types of [`Timeout`] share it.
+fn poll_timer(
+    mut sleep: Pin<&mut Option<Unconstrained<Sleep>>>,
+    duration: Duration,
+    context: &mut Context<'_>,
+) -> Poll<Elapsed> {
+    if sleep.is_none() {
+        sleep.set(Some(unconstrained(tokio::time::sleep(duration))));
+    }
+    match sleep.as_pin_mut() {
+        Some(sleep) => sleep.poll(context).map(|()| Elapsed),
+        None => Poll::Pending,
     }
 }
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_io::{Backoff, Io, time};
+use klamm_io::{Backoff, BoxFuture, Io, time};
 use klamm_protocol::Request;
 use klamm_protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use klamm_protocol::messages::metadata_request::MetadataRequest;
@@ -174,8 +174,8 @@ impl Client {
 
     /// Finds a broker whose metadata contains everything that was committed before this call. The view has its own
     /// connections. One search takes at most the request timeout, and is repeated until the call timeout.
-    pub async fn current_view(&self) -> Result<ClusterView, UnknownView> {
-        Box::pin(ClusterView::find(self)).await
+    pub fn current_view(&self) -> BoxFuture<'_, Result<ClusterView, UnknownView>> {
+        Box::pin(ClusterView::find(self))
     }
 
     pub fn io(&self) -> &Io {
@@ -264,7 +264,7 @@ impl Client {
                     topics: Some(Vec::new()),
                     ..MetadataRequest::default()
                 };
-                let connection = Box::pin(self.connection(Target::Any)).await?;
+                let connection = self.connection(Target::Any).await?;
                 let response = connection.send(&request).await?;
                 self.update_brokers(&response);
             }
@@ -273,7 +273,7 @@ impl Client {
                     endpoint_type: CONTROLLER_ENDPOINT_TYPE,
                     ..DescribeClusterRequest::default()
                 };
-                let connection = Box::pin(self.connection(Target::Any)).await?;
+                let connection = self.connection(Target::Any).await?;
                 let response = connection.send(&request).await?;
                 ClientError::check(response.error_code, response.error_message.as_deref())?;
                 let nodes = response.brokers.iter().map(|node| ClusterNode {
@@ -303,7 +303,11 @@ impl Client {
     }
 
     /// Returns a connection to `target`, opening one if needed.
-    pub async fn connection(&self, target: Target) -> Result<Connection, ClientError> {
+    pub fn connection(&self, target: Target) -> BoxFuture<'_, Result<Connection, ClientError>> {
+        Box::pin(self.find_connection(target))
+    }
+
+    async fn find_connection(&self, target: Target) -> Result<Connection, ClientError> {
         if let Some(pinned) = &self.0.pinned
             && !matches!(target, Target::Node(id) if id != pinned.id)
         {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use klamm_io::net::{ReadHalf, Resolution, WriteHalf};
-use klamm_io::{Io, Part, Stream, TaskKind, time};
+use klamm_io::{BoxFuture, Io, Part, Stream, TaskKind, time};
 use klamm_protocol::header::{decode_response_header, encode_request_header};
 use klamm_protocol::messages::api_versions_request::ApiVersionsRequest;
 use klamm_protocol::messages::api_versions_response::ApiVersionsResponse;
@@ -21,7 +21,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::authenticator::{AuthenticationChannel, Authenticator};
 use crate::read_buffer::{self, READ_BYTES_MAX};
-use crate::{ClientError, ConnectionConfig, connector, restrictions};
+use crate::{ClientError, ConnectionConfig, connector, other_protocol, restrictions};
 
 /// A handle to a connection. Clones share the connection, which closes when the last clone is dropped.
 #[derive(Clone, Debug)]
@@ -74,7 +74,16 @@ pub(crate) struct PendingResponse {
 
 impl Connection {
     /// Connects and negotiates the API versions.
-    pub async fn open(io: &Io, host: &str, port: u16, config: ConnectionConfig) -> Result<Self, ClientError> {
+    pub fn open<'a>(
+        io: &'a Io,
+        host: &'a str,
+        port: u16,
+        config: ConnectionConfig,
+    ) -> BoxFuture<'a, Result<Self, ClientError>> {
+        Box::pin(Self::connect(io, host, port, config))
+    }
+
+    async fn connect(io: &Io, host: &str, port: u16, config: ConnectionConfig) -> Result<Self, ClientError> {
         let endpoint = crate::Endpoint::new(host, port).to_string();
         let resolution = io.net.resolve_cached(host, port).await;
         let Resolution { addresses, pending } = resolution.map_err(|error| ClientError::UnknownHost {
@@ -112,13 +121,7 @@ impl Connection {
             endpoint: crate::Endpoint::new(host, port).to_string(),
             reason: "the broker was fenced or has registered again".to_owned(),
         };
-        abandon_on(
-            io,
-            Box::pin(fenced),
-            error,
-            Box::pin(Self::open(io, host, port, config)),
-        )
-        .await
+        abandon_on(io, Box::pin(fenced), error, Self::open(io, host, port, config)).await
     }
 
     pub fn endpoint(&self) -> &str {
@@ -291,6 +294,18 @@ impl Shared {
     async fn call<R: Request>(&self, request: &R, version: i16, timeout: Duration) -> Result<R::Response, ClientError> {
         let correlation = self.next_correlation();
         let frame = self.encode(request, version, correlation)?;
+        let response = self.exchange(R::KEY, frame, correlation, timeout).await?;
+        decode::<R>(&response, version).map_err(|error| ClientError::Decode { api: R::KEY, error })
+    }
+
+    /// Sends a frame and waits for the response. This is not generic, so that all request types share it.
+    async fn exchange(
+        &self,
+        api: ApiKey,
+        frame: Vec<u8>,
+        correlation: i32,
+        timeout: Duration,
+    ) -> Result<Bytes, ClientError> {
         if let Some(counters) = &self.config.counters {
             counters.requests.add(1);
             counters.request_bytes.add(frame.len() as u64);
@@ -303,7 +318,7 @@ impl Shared {
         });
         let Ok(result) = result.await else {
             self.state.close();
-            return Err(self.timeout_error(R::KEY));
+            return Err(self.timeout_error(api));
         };
         let result = result?;
         if let Some(counters) = &self.config.counters {
@@ -311,10 +326,10 @@ impl Shared {
             // Include the size prefix, as for a request.
             counters.response_bytes.add(4 + result.len() as u64);
         }
-        if R::KEY != ApiKey::ApiVersions {
+        if api != ApiKey::ApiVersions {
             self.state.has_received_response.store(true, Ordering::Relaxed);
         }
-        decode::<R>(&result, version).map_err(|error| ClientError::Decode { api: R::KEY, error })
+        Ok(result)
     }
 
     async fn enqueue(&self, outgoing: OutgoingRequest) -> Result<(), ClientError> {
@@ -534,7 +549,7 @@ impl FrameReader {
         loop {
             if let Some(length) = self.buffer.first_chunk::<4>() {
                 if std::mem::take(&mut self.is_first_frame)
-                    && let Some(error) = diagnose_other_protocol(&self.endpoint, *length)
+                    && let Some(error) = other_protocol::diagnose(&self.endpoint, *length)
                 {
                     let _ = self.state.rejection.set(error);
                     return None;
@@ -559,34 +574,9 @@ impl FrameReader {
     }
 }
 
-/// Returns an error if the first four bytes from a peer cannot be the length of an ApiVersions or SASL response. Without this
-/// check the connection would wait for a frame of up to 2 GiB until the request times out.
-fn diagnose_other_protocol(endpoint: &str, first_bytes: [u8; 4]) -> Option<ClientError> {
-    if u32::from_be_bytes(first_bytes) <= FIRST_RESPONSE_BYTES_MAX {
-        return None;
-    }
-    let endpoint = endpoint.to_owned();
-    let reason = match first_bytes {
-        _ if first_bytes.starts_with(&TLS_ALERT) => {
-            let error = Arc::new(std::io::Error::other(LISTENER_USES_TLS));
-            return Some(ClientError::Handshake { endpoint, error });
-        }
-        [b'H', b'T', b'T', b'P'] => "the peer responded with HTTP; check that the port is that of a Kafka listener",
-        _ => "the peer does not use the Kafka protocol; check that the port is that of a Kafka listener",
-    };
-    let reason = reason.to_owned();
-    Some(ClientError::Disconnected { endpoint, reason })
-}
-
 /// The ApiVersions version that a connection tries first. 4.x brokers support it.
 const API_VERSIONS_INITIAL_VERSION: i16 = 4;
-/// The first bytes of the alert that a TLS listener sends in response to plaintext. Interpreted as a frame length, these
-/// bytes give more than 300 MiB, so they cannot be confused with the first response of a Kafka listener.
-const TLS_ALERT: [u8; 2] = [0x15, 3];
-const LISTENER_USES_TLS: &str =
-    "the listener uses TLS and this client does not; set the security protocol to SSL or SASL_SSL";
 pub(crate) const CLOSED_AT_FIRST_REQUEST: &str = "closed by the peer at the first request; if this persists, check \
     whether the listener requires SASL, which this client's security protocol does not use";
 const NO_CREDENTIALS: &str =
     "cannot authenticate because the Kerberos KDC or the identity provider did not respond in time";
-const FIRST_RESPONSE_BYTES_MAX: u32 = 1 << 20;

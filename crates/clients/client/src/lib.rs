@@ -29,6 +29,7 @@ mod leader_cache;
 mod load_report;
 mod offset_commit;
 mod offsets;
+mod other_protocol;
 mod outage;
 mod partition_client;
 mod partitioner;

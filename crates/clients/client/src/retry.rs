@@ -1,6 +1,6 @@
 //! The retry state of one call: its deadline and its backoff.
 
-use klamm_io::{Backoff, Monotonic};
+use klamm_io::{Backoff, BoxFuture, Monotonic};
 use klamm_types::ErrorCode;
 
 use crate::{Client, ClientError, sasl_probe};
@@ -24,23 +24,24 @@ impl Retry {
     }
 
     /// Backs off before a retry. Returns `error` if it is not retriable, or a timeout error if the deadline has passed.
-    pub async fn backoff_after(&mut self, error: ClientError) -> Result<(), ClientError> {
-        if !error.is_retriable() {
-            return Err(error);
-        }
-        // Box the future, so that this rare path does not enlarge the future of every client call.
-        if self.client.config().detects_missing_sasl
-            && let Some(error) = Box::pin(sasl_probe::diagnose(&self.client, &error)).await
-        {
-            return Err(error);
-        }
-        if self.client.io().clock.monotonic() >= self.deadline {
-            return Err(ClientError::Timeout(error.to_string()));
-        }
-        tracing::debug!(%error, "the request failed; retrying");
-        self.client.invalidate_metadata(&error);
-        self.backoff.wait().await;
-        Ok(())
+    pub fn backoff_after(&mut self, error: ClientError) -> BoxFuture<'_, Result<(), ClientError>> {
+        Box::pin(async move {
+            if !error.is_retriable() {
+                return Err(error);
+            }
+            if self.client.config().detects_missing_sasl
+                && let Some(error) = sasl_probe::diagnose(&self.client, &error).await
+            {
+                return Err(error);
+            }
+            if self.client.io().clock.monotonic() >= self.deadline {
+                return Err(ClientError::Timeout(error.to_string()));
+            }
+            tracing::debug!(%error, "the request failed; retrying");
+            self.client.invalidate_metadata(&error);
+            self.backoff.wait().await;
+            Ok(())
+        })
     }
 
     /// Calls `attempt` until it gets a response or the call times out. `error_code` extracts the error code of a response,

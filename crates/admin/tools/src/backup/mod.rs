@@ -74,10 +74,7 @@ async fn find_view(admin: &Admin, is_unverified: bool) -> Result<Option<ClusterV
     if is_unverified {
         return Ok(None);
     }
-    Box::pin(admin.client.current_view())
-        .await
-        .map(Some)
-        .map_err(unproven_view)
+    admin.client.current_view().await.map(Some).map_err(unproven_view)
 }
 
 fn unproven_view(cause: UnknownView) -> Failure {

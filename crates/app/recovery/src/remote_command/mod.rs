@@ -12,7 +12,7 @@ use std::sync::Arc;
 use anyhow::{Context, anyhow};
 use klamm_client::Client;
 use klamm_config::{Environment, NodeConfig, Properties, keys};
-use klamm_io::{Io, block_on};
+use klamm_io::{Io, LocalBoxFuture, block_on};
 use klamm_lifecycle::{LocalSource, read_node_properties, resolve_node_properties};
 use klamm_node::parse_override;
 use klamm_remote::{SegmentStorage, StorageSettings};
@@ -75,9 +75,11 @@ pub fn run(command: &RemoteCommand) -> anyhow::Result<()> {
 }
 
 /// Runs `klamm remote` with the arguments after `remote`, and passes each line of standard output to `print`.
-pub async fn execute(io: &Io, args: &[String], print: Box<dyn Fn(&str) + Send + Sync>) -> anyhow::Result<()> {
-    let arguments = <Arguments as clap::Parser>::try_parse_from(args)?;
-    dispatch(io, &arguments.command, print).await
+pub fn execute<'a>(io: &'a Io, args: &'a [String], print: Output) -> LocalBoxFuture<'a, anyhow::Result<()>> {
+    Box::pin(async move {
+        let arguments = <Arguments as clap::Parser>::try_parse_from(args)?;
+        dispatch(io, &arguments.command, print).await
+    })
 }
 
 async fn dispatch(io: &Io, command: &RemoteCommand, output: Output) -> anyhow::Result<()> {

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use klamm_io::{Io, LogRateLimiter, Monotonic, TaskKind, Tasks, time, watch};
+use klamm_io::{BoxFuture, Io, LogRateLimiter, Monotonic, TaskKind, Tasks, time, watch};
 use klamm_raft::message::Request;
 use klamm_raft::{CommitPoint, Effects, Event, Raft, RaftStart, RequestId, RoleName};
 use klamm_types::{LeaderEpoch, NodeId};
@@ -77,7 +77,11 @@ struct Handover {
 impl Quorum {
     /// Opens the log, resumes the persisted role and starts the quorum task. When this returns, a single voter is the
     /// leader and has committed the first record of its epoch.
-    pub async fn start(io: &Io, mut config: QuorumConfig) -> Result<QuorumHandle, QuorumError> {
+    pub fn start(io: &Io, config: QuorumConfig) -> BoxFuture<'_, Result<QuorumHandle, QuorumError>> {
+        Box::pin(Self::open_and_spawn(io, config))
+    }
+
+    async fn open_and_spawn(io: &Io, mut config: QuorumConfig) -> Result<QuorumHandle, QuorumError> {
         config.raft.seed = io.random.next_u64();
         let scope = io.tasks.child("quorum");
         let opened = io.disk_threads.run({
