@@ -114,9 +114,10 @@ impl DiskGuard {
         &self.backlog
     }
 
-    /// Returns whether the disk is too slow or too full for appends. Makes no disk call.
+    /// Returns whether the disk is too slow or too full to take over another disk's work. Makes no disk call.
     pub(crate) fn blocks_appends(&self) -> bool {
-        self.health.is_stalled() || self.backlog.is_full() || self.is_full.load(Ordering::Relaxed)
+        let is_saturated = self.health.has_late_sync() || self.backlog.throttle_ms() > 0;
+        self.health.is_stalled() || is_saturated || self.is_full.load(Ordering::Relaxed)
     }
 
     pub(crate) fn group_commits(&self) -> &PartitionQueue {

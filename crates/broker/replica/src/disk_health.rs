@@ -30,6 +30,8 @@ pub(crate) struct DiskHealth {
     /// Whether a sync has returned since the watchdog's last check.
     has_synced: AtomicBool,
     sync_started: Notify,
+    /// Whether syncs are running, and none has returned for [`LATE_SYNC_CHECKS`] checks.
+    has_late_sync: AtomicBool,
 }
 
 impl DiskHealth {
@@ -41,6 +43,10 @@ impl DiskHealth {
     /// Returns whether work that serves all disks must skip this one.
     pub(crate) fn is_stalled(&self) -> bool {
         self.peak_age() >= STALL_CHECKS
+    }
+
+    pub(crate) fn has_late_sync(&self) -> bool {
+        self.has_late_sync.load(Ordering::Relaxed)
     }
 
     /// Returns whether the disk has stopped responding.
@@ -124,11 +130,13 @@ impl DiskHealth {
             let mut checks = 0;
             while checks < SYNC_CHECKS_MAX && self.are_syncs_blocked().await {
                 checks += 1;
+                self.has_late_sync.store(checks >= LATE_SYNC_CHECKS, Ordering::Relaxed);
             }
             if checks == SYNC_CHECKS_MAX {
                 let _hung_job = self.start_job();
                 while self.are_syncs_blocked().await {}
             }
+            self.has_late_sync.store(false, Ordering::Relaxed);
         }
     }
 
@@ -184,6 +192,7 @@ const MEMORY_CHECKS: u32 = 10;
 /// The additional time that a job may take if a recent one returned late, because the disk is probably only saturated.
 const SATURATED_DISK_GRACE: Duration = Duration::from_secs(15);
 const SYNC_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const LATE_SYNC_CHECKS: u32 = 2;
 const SYNC_CHECKS_MAX: u32 = 30;
 
 #[cfg(test)]
@@ -271,14 +280,14 @@ mod tests {
             for _ in 0..3 {
                 health.track_sync(|| ());
                 assert!(time::timeout(period, watchdog.as_mut()).await.is_err());
-                assert!(!health.is_slow());
+                assert!(!health.is_slow() && health.has_late_sync());
             }
             health.track(|| ());
             assert!(time::timeout(period, watchdog.as_mut()).await.is_err());
             assert!(health.is_hung());
             drop(sync);
             assert!(time::timeout(3 * SYNC_CHECK_INTERVAL, watchdog.as_mut()).await.is_err());
-            assert!(!health.is_slow());
+            assert!(!health.is_slow() && !health.has_late_sync());
         });
     }
 }

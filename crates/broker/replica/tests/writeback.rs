@@ -8,6 +8,7 @@ use klamm_io::time;
 use crate::fixture::TestBroker;
 
 const WRITTEN: &str = "klamm_log_writeback_bytes_total";
+const WAITING: &str = "klamm_log_writeback_waiting_producers";
 
 fn append_mebibytes(broker: &TestBroker, count: usize) {
     let value = "x".repeat(512 << 10);
@@ -32,6 +33,30 @@ fn large_appends_are_written_back_and_small_ones_are_left_to_the_kernel() {
         );
         assert_eq!(broker.gauge("klamm_log_writeback_backlog_bytes"), Some(0));
     });
+}
+
+#[test]
+fn a_producer_waits_for_the_backlog_until_the_disk_writes_or_the_leader_resigns() {
+    for resigns in [false, true] {
+        sim::run(1, |simulation| async move {
+            let broker = TestBroker::with_topic(&simulation, 1, 1).await;
+            let partition = broker.manager.partitions().remove(0);
+            time::sleep(Duration::from_secs(1)).await;
+            broker.inject(Fault::on_every_change(FaultKind::Hang));
+            partition.wait_for_backlog(50 << 20).await;
+            assert!(partition.has_backlog() && broker.manager.has_blocked_disk());
+            let mut waiting = std::pin::pin!(partition.wait_for_backlog(1));
+            assert!(time::timeout(Duration::from_secs(60), waiting.as_mut()).await.is_err());
+            assert_eq!(broker.gauge(WAITING), Some(1));
+            if resigns {
+                broker.manager.resign_leaderships();
+            } else {
+                broker.disk().clear_faults();
+            }
+            time::timeout(Duration::from_secs(1), waiting).await.unwrap();
+            assert_eq!((broker.gauge(WAITING), partition.has_backlog()), (Some(0), resigns));
+        });
+    }
 }
 
 /// The kernel reports a write error only once, so a later sync would succeed although the data is lost.

@@ -15,6 +15,7 @@ use klamm_log::Writeback;
 
 use crate::context::BrokerContext;
 use crate::directory::Directory;
+use crate::disk_guard::DiskGuard;
 use crate::failures::FailureHandler;
 use crate::log_directories::LogDirectories;
 use crate::partition::{Partition, Work};
@@ -100,24 +101,36 @@ impl WritebackPacer {
         let backlog_bytes = dirty.iter().map(|(bytes, _)| bytes).sum();
         backlog.set(backlog_bytes, backlog.bytes_max());
         let budget_bytes = round_budget_bytes(backlog_bytes, backlog.bytes_max());
-        let written_bytes = self.write_back(dirty.iter().map(|(_, partition)| &**partition), budget_bytes);
+        let deadline = self.context.io.clock.monotonic().plus(ROUND_TIME_MAX);
+        let is_late = || self.context.io.clock.monotonic() >= deadline;
+        let may_start = |started_bytes| started_bytes == 0 || (started_bytes < budget_bytes && !is_late());
+        let written_bytes = self.write_back(
+            directory.disk_guard(),
+            dirty.iter().map(|(_, partition)| &**partition),
+            may_start,
+        );
         if dirty.is_empty() {
             Progress::Idle
-        } else if written_bytes >= ROUND_BYTES {
+        } else if written_bytes >= ROUND_BYTES || is_late() {
             Progress::Behind
         } else {
             Progress::OnSchedule
         }
     }
 
-    /// Writes up to `budget_bytes` with at most [`IN_FLIGHT_BYTES_MAX`] in the disk's queue, and returns the amount.
-    fn write_back<'a>(&self, partitions: impl Iterator<Item = &'a Partition>, budget_bytes: u64) -> u64 {
+    /// Writes while `may_start` accepts the bytes so far, with at most [`IN_FLIGHT_BYTES_MAX`] in the disk's queue, and returns the amount.
+    fn write_back<'a>(
+        &self,
+        disk: &DiskGuard,
+        partitions: impl Iterator<Item = &'a Partition>,
+        may_start: impl Fn(u64) -> bool,
+    ) -> u64 {
         let mut waiting: VecDeque<&Partition> = partitions.collect();
         let mut in_flight: VecDeque<(&Partition, Writeback)> = VecDeque::new();
         let mut started_bytes = 0;
         let mut finished_bytes = 0;
         loop {
-            let may_start = started_bytes < budget_bytes && started_bytes - finished_bytes < IN_FLIGHT_BYTES_MAX;
+            let may_start = may_start(started_bytes) && started_bytes - finished_bytes < IN_FLIGHT_BYTES_MAX;
             if may_start && let Some(partition) = waiting.pop_front() {
                 if let Some(writeback) = self.start_step(partition) {
                     started_bytes += writeback.size_bytes();
@@ -129,9 +142,11 @@ impl WritebackPacer {
             } else if let Some((partition, writeback)) = in_flight.pop_front() {
                 // Do not wait during a flush, which would succeed if this thread received the write error instead.
                 if let Some(_files) = partition.disk_work.try_hold_files() {
-                    let outcome = writeback.wait();
+                    // A finished step shows that the disk works, even while an fsync waits for the whole backlog.
+                    let outcome = disk.health().track_sync(|| writeback.wait());
                     self.failures.run_on_log(partition, |log| log.finish_writeback(outcome));
                 }
+                disk.backlog().record_written(writeback.size_bytes());
                 finished_bytes += writeback.size_bytes();
             } else {
                 self.written_bytes.fetch_add(finished_bytes, Ordering::Relaxed);
@@ -168,6 +183,8 @@ const STEP_BYTES: u32 = 4 << 20;
 const IN_FLIGHT_BYTES_MAX: u64 = 8 << 20;
 /// The bytes after which a round ends, so that the backlog is measured again and the disk thread is released.
 const ROUND_BYTES: u64 = 64 << 20;
+/// The time after which a round starts no further step, so that a slow disk's backlog is measured as often as a fast one's.
+const ROUND_TIME_MAX: Duration = Duration::from_millis(100);
 const ROUND_BYTES_MIN: u64 = 4 << 20;
 /// The number of rounds over which a small backlog is spread.
 const SMOOTHING_ROUNDS: u64 = 32;

@@ -12,6 +12,7 @@ use klamm_types::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Seq
 
 use super::{AppendTurn, Partition, PartitionError, PendingWrite, ReadFrom, State};
 use crate::disk_guard::Writer;
+use crate::waiting::{Event, Wake};
 
 /// The options of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -160,6 +161,25 @@ impl Partition {
     /// Completes once the writes that are running or queued have finished.
     pub fn wait_for_writes(self: &Arc<Self>) -> PendingWrite<()> {
         PendingWrite::in_memory(self, |_, _| Ok(()))
+    }
+
+    /// Returns whether a produce request must await [`Self::wait_for_backlog`] before it appends. Takes no lock.
+    pub fn has_backlog(&self) -> bool {
+        self.disk().backlog().delays_producers()
+    }
+
+    /// Waits until the disk admits `bytes` from a producer, or until this broker is no longer the leader.
+    pub async fn wait_for_backlog(&self, bytes: usize) {
+        let mut admitted = self.disk().backlog().admit_producer(bytes);
+        let wake = Wake::new();
+        let _parked = self.park(&wake, Event::Role.into());
+        while self.is_leader() && self.is_online() {
+            tokio::select! {
+                biased;
+                _ = &mut admitted => return,
+                () = wake.woken() => {}
+            }
+        }
     }
 
     /// Appends batches in order, after the partition's earlier writes. They share one write unless the segment rolls between

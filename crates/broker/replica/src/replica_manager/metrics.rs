@@ -126,6 +126,7 @@ fn collect_directories(directories: &LogDirectories, moves: &DirectoryMoves, sam
             hang_seconds.try_into().unwrap_or(i64::MAX),
         ));
         let backlog = directory.disk_guard().backlog();
+        samples.push(Sample::count(&BACKLOG_WAITING, labels.clone(), backlog.waiting_count()));
         for (metric, bytes) in [(&BACKLOG, backlog.bytes()), (&BACKLOG_MAX, backlog.bytes_max())] {
             samples.push(Sample::gauge(
                 metric,
@@ -294,6 +295,7 @@ metrics! {
     BACKLOG "klamm_log_writeback_backlog_bytes" None, "Appended bytes that wait to be written to the log directory's disk";
     BACKLOG_MAX "klamm_log_writeback_backlog_bytes_max" None,
         "Writeback backlog at which replication to the log directory pauses; producers are throttled from half of it";
+    BACKLOG_WAITING "klamm_log_writeback_waiting_producers" None, "Connections whose produce requests wait for the writeback backlog";
     QUEUED "klamm_replica_maintenance_partitions" None, "Partitions that a kind of background work has to visit";
     VISITS "klamm_replica_maintenance_visits_total" None, "Partition visits by background tasks and metrics collection";
     FETCHERS "klamm_replica_fetchers" None, "Number of replica fetcher tasks";

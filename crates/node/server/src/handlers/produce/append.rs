@@ -11,7 +11,7 @@ use klamm_replica::{
 };
 use klamm_types::ErrorCode;
 
-use super::state::{PartitionAppend, PendingCommit};
+use super::state::{CopiedRecords, PartitionAppend, PendingCommit, RequestGroup};
 use crate::broker::Broker;
 use crate::error_code::map_partition_error;
 
@@ -22,6 +22,30 @@ type Destination = (*const Partition, bool);
 pub(super) struct QueuedAppend {
     indexes: Vec<usize>,
     write: PendingWrite<AppendResults>,
+}
+
+/// Returns the partition if its disk is so far behind that producers wait in line.
+pub(super) fn backlogged(append: &PartitionAppend) -> Option<&Partition> {
+    append.partition.as_deref().filter(|partition| partition.has_backlog())
+}
+
+/// Waits once in the line of each such disk. As for a queued write, the producer's timeout starts afterwards.
+pub(super) async fn wait_for_backlogs(group: &mut RequestGroup, broker: &Broker, records: &[CopiedRecords]) {
+    let mut disks: Vec<(&Partition, usize)> = Vec::new();
+    for (append, (batches, _)) in group.appends.iter().zip(records) {
+        let Some(partition) = backlogged(append) else { continue };
+        match disks
+            .iter_mut()
+            .find(|(first, _)| first.directory_id() == partition.directory_id())
+        {
+            Some((_, bytes)) => *bytes += batches.len(),
+            None => disks.push((partition, batches.len())),
+        }
+    }
+    for (partition, bytes) in disks {
+        partition.wait_for_backlog(bytes).await;
+        group.arrived = broker.io.clock.monotonic();
+    }
 }
 
 /// Validates the records on the network thread. Returns `false` if validation would exceed that thread's work budget.

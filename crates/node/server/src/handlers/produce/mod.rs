@@ -37,7 +37,7 @@ use klamm_records::validate::Budget;
 use klamm_registry_runtime::validation::Stage;
 use klamm_replica::Submission;
 
-use self::append::{QueuedAppend, append_all, check_within, finish_queued};
+use self::append::{QueuedAppend, append_all, backlogged, check_within, finish_queued, wait_for_backlogs};
 use self::commit_wait::{is_complete, wait_for_commits};
 use self::metadata_wait::{has_pending_partitions, wait_for_partitions};
 use self::parsing::add_request;
@@ -208,8 +208,8 @@ fn validate_and_append(
 ) -> Result<HandlerOutcome, RequestError> {
     let mut budget = Budget::default();
     let mut appends = group.appends.iter().zip(&mut records);
-    if !appends.all(|(append, records)| check_within(append, &mut budget, records)) {
-        // Validation may be slow, so move it to another thread and keep serving the other connections.
+    if !appends.all(|(append, records)| backlogged(append).is_none() && check_within(append, &mut budget, records)) {
+        // The disk or the validation may be slow, so keep serving the other connections.
         return Ok(HandlerOutcome::offload(append_offloaded(
             group,
             broker.clone(),
@@ -223,12 +223,13 @@ fn validate_and_append(
     write_responses(group, broker, out)
 }
 
-/// Validates and appends the records of all partitions on another thread.
+/// Waits for saturated disks, and then validates and appends the records of all partitions on another thread.
 async fn append_offloaded(
     mut group: RequestGroup,
     broker: Arc<Broker>,
     mut records: Vec<CopiedRecords>,
 ) -> DeferredResponses {
+    wait_for_backlogs(&mut group, &broker, &records).await;
     let job_broker = broker.clone();
     let job = move || {
         let queued = append_all(
