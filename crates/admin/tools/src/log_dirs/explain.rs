@@ -37,6 +37,13 @@ pub(super) async fn explain(
             .await?;
         let report = StorageReport::of(&response).unwrap_or_default();
         for dir in dirs {
+            if dir.error_code != 0 {
+                terminal.line(format!(
+                    "Broker {broker}, {}: offline or hung, so its usage is unknown. Run klamm status.",
+                    dir.log_dir
+                ))?;
+                continue;
+            }
             let total = bytes(dir.total_bytes);
             let usable = bytes(dir.usable_bytes);
             let percent = (usable * 100).checked_div(total).unwrap_or(0);
