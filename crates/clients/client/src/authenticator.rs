@@ -16,7 +16,8 @@ use klamm_sasl::{ClientSasl, ContextError, Mechanism};
 use klamm_types::ErrorCode;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::connection::{PendingResponse, decode, encode};
+use crate::connection::PendingResponse;
+use crate::framing::{decode, encode};
 use crate::{ClientError, ConnectionConfig};
 
 pub(crate) struct Authenticator {

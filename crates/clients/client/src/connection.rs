@@ -12,14 +12,14 @@ use std::time::Duration;
 use bytes::{Buf, Bytes, BytesMut};
 use klamm_io::net::{ReadHalf, Resolution, WriteHalf};
 use klamm_io::{BoxFuture, Io, Part, Stream, TaskKind, time};
-use klamm_protocol::header::{decode_response_header, encode_request_header};
 use klamm_protocol::messages::api_versions_request::ApiVersionsRequest;
 use klamm_protocol::messages::api_versions_response::ApiVersionsResponse;
-use klamm_protocol::{ApiKey, Decoder, Encoder, Message, Request};
+use klamm_protocol::{ApiKey, Request};
 use klamm_types::ErrorCode;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::authenticator::{AuthenticationChannel, Authenticator};
+use crate::framing::{decode, encode};
 use crate::read_buffer::{self, READ_BYTES_MAX};
 use crate::{ClientError, ConnectionConfig, connector, other_protocol, restrictions};
 
@@ -80,7 +80,13 @@ impl Connection {
         port: u16,
         config: ConnectionConfig,
     ) -> BoxFuture<'a, Result<Self, ClientError>> {
-        Box::pin(Self::connect(io, host, port, config))
+        let Some(thread) = config.thread.clone() else {
+            return Box::pin(Self::connect(io, host, port, config));
+        };
+        let io = io.clone();
+        let host = host.to_owned();
+        let connect = Box::pin(async move { Self::connect(&io, &host, port, config).await });
+        Box::pin(async move { thread.run(TaskKind::Client, connect).await.ok_or(ClientError::Closed)? })
     }
 
     async fn connect(io: &Io, host: &str, port: u16, config: ConnectionConfig) -> Result<Self, ClientError> {
@@ -396,32 +402,6 @@ impl Drop for Shared {
     fn drop(&mut self) {
         self.state.close();
     }
-}
-
-/// Encodes a request as a complete frame.
-pub(crate) fn encode<R: Request>(
-    client_id: &str,
-    request: &R,
-    version: i16,
-    correlation: i32,
-) -> Result<Vec<u8>, ClientError> {
-    let error = |error| ClientError::Encode { api: R::KEY, error };
-    let mut e = Encoder::new();
-    e.i32(0);
-    encode_request_header(&mut e, R::KEY, version, correlation, Some(client_id)).map_err(error)?;
-    request.encode(&mut e, version).map_err(error)?;
-    e.set_i32(0, i32::try_from(e.size() - 4).unwrap_or(i32::MAX));
-    Ok(e.into_vec())
-}
-
-pub(crate) fn decode<R: Request>(frame: &Bytes, version: i16) -> Result<R::Response, klamm_protocol::DecodeError> {
-    let mut d = Decoder::shared(frame);
-    decode_response_header(&mut d, R::KEY, version)?;
-    // If a server does not support the requested ApiVersions version, it encodes its error response in version 0 (KIP-511).
-    if R::KEY == ApiKey::ApiVersions && d.rest().starts_with(&ErrorCode::UNSUPPORTED_VERSION.0.to_be_bytes()) {
-        return R::Response::decode(&mut d, 0);
-    }
-    R::Response::decode(&mut d, version)
 }
 
 async fn write_requests(

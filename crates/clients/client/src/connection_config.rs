@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use klamm_io::ThreadHandle;
 use klamm_io::metrics::Counter;
 
 use crate::ClientSecurity;
@@ -28,6 +29,9 @@ pub struct ConnectionConfig {
     pub expected_cluster_id: Option<String>,
     /// The counters to update, which several connections may share.
     pub counters: Option<Arc<ConnectionCounters>>,
+    /// The thread that serves the connection, or `None` for the one that opens it. Set it for a connection that the network
+    /// threads share, because a hung disk can block any of them.
+    pub thread: Option<ThreadHandle>,
 }
 
 /// Counts requests and responses and their bytes, excluding authentication and requests without a response.
@@ -53,6 +57,7 @@ impl Default for ConnectionConfig {
             is_read_only: false,
             expected_cluster_id: None,
             counters: None,
+            thread: None,
         }
     }
 }

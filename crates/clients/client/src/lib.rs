@@ -21,6 +21,7 @@ mod consumer;
 mod coordinator;
 mod error;
 mod fetch;
+mod framing;
 mod group_consumer;
 mod group_positions;
 mod health_report;
