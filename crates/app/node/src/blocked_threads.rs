@@ -18,8 +18,6 @@ pub(crate) fn start_watchdog(shared: &SharedServer, replicas: &Arc<ReplicaManage
 }
 
 async fn replace_threads(replicas: Arc<ReplicaManager>, sockets: SocketServer, disk_threads: DiskThreads) {
-    // The highest number of leaderships since the last check without a hang.
-    let mut leaderships_max = 0;
     loop {
         time::sleep(CHECK_INTERVAL).await;
         let is_disk_hung = replicas.longest_disk_hang() >= CHECK_INTERVAL;
@@ -27,13 +25,6 @@ async fn replace_threads(replicas: Arc<ReplicaManager>, sockets: SocketServer, d
         let _ = sockets.replace_blocked_threads(is_disk_hung);
         if is_disk_hung {
             let _ = disk_threads.grow_if_blocked();
-        }
-        // Clients of a blocked thread are disconnected only after a leader change. Until then, waiting is their best choice.
-        let leaderships = replicas.leaders_count();
-        if is_disk_hung && leaderships < leaderships_max {
-            sockets.disconnect_blocked_threads();
-        } else {
-            leaderships_max = leaderships;
         }
     }
 }

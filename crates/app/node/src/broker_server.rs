@@ -9,6 +9,7 @@ use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use klamm_client::ConnectionConfig;
 use klamm_config::{NodeConfig, SelfHealingConfig, keys};
 use klamm_coordinator_runtime::Coordinators;
 use klamm_io::{Io, NetworkThreads, SocketAddr, TaskKind, ThreadHandle, time, watch};
@@ -111,7 +112,7 @@ impl BrokerServer {
             configs: shared.configs.clone(),
             log_levels: klamm_logging::process_levels(),
             lifecycle: lifecycle.clone(),
-            controller: membership::controller_channel(shared, "forwarding", membership::FORWARDING_RETRY_TIMEOUT),
+            controller: membership::forwarding_channel(shared, &threads.markers),
             quorum: quorum.clone(),
             coordinators,
             share_partitions,
@@ -276,10 +277,10 @@ fn start_session(shared: &SharedServer) -> BrokerSession {
         .with_contact_checks(&shared.io, SelfHealingConfig::new(&shared.config).fetch_period)
 }
 
-/// Without self-healing, a leader is replaced no earlier than in Kafka, and needs no lease.
+/// Without self-healing and fencing on disconnects, a leader is replaced no earlier than in Kafka, and needs no lease.
 fn start_lease(shared: &SharedServer, session: &BrokerSession, applied: &watch::Receiver<Offset>) {
     let healing = SelfHealingConfig::new(&shared.config);
-    if healing.is_enabled {
+    if healing.is_enabled || healing.disconnect_grace.is_some() {
         // The session starts at the last heartbeat, which can be a whole interval older than the last metadata fetch.
         let heartbeat_interval = shared.config.duration(keys::BROKER_HEARTBEAT_INTERVAL_MS);
         let session_left = session.timeout().saturating_sub(heartbeat_interval);
@@ -325,9 +326,13 @@ fn start_coordinators(
     let io = &shared.io;
     let metadata = &shared.metadata;
     let shards = subscribers.coordinators.clone();
-    let security = shared.inter_broker_security();
+    let connection = ConnectionConfig {
+        security: shared.inter_broker_security(),
+        thread: Some(threads.markers.clone()),
+        ..ConnectionConfig::default()
+    };
     threads.markers.enter(|| {
-        let coordinators = Coordinators::start(io, &shared.config, metadata, replicas, shards, security);
+        let coordinators = Coordinators::start(io, &shared.config, metadata, replicas, shards, connection);
         let share_partitions = SharePartitions::new(io, metadata.clone(), replicas.clone(), &coordinators);
         (coordinators, share_partitions)
     })

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_config::{Endpoint, keys};
-use klamm_io::{Io, SocketAddr};
+use klamm_io::{Io, SocketAddr, ThreadHandle};
 use klamm_lifecycle::{
     AdvertisedListener, BrokerLifecycle, BrokerLifecycleConfig, BrokerSession, ControllerChannel,
     ControllerChannelConfig, ControllerRegistrar, ControllerRegistrationConfig,
@@ -42,7 +42,22 @@ pub(crate) fn controller_channel(
     name: &'static str,
     retry_timeout: Duration,
 ) -> ControllerChannel {
-    let SharedServer { io, config, quorum, .. } = shared;
+    ControllerChannel::new(
+        &shared.io,
+        channel_config(shared, name, retry_timeout),
+        shared.quorum.watch(),
+    )
+}
+
+/// Creates the channel that all request handlers share. Its connection runs on `thread`.
+pub(crate) fn forwarding_channel(shared: &SharedServer, thread: &ThreadHandle) -> ControllerChannel {
+    let mut channel = channel_config(shared, "forwarding", FORWARDING_RETRY_TIMEOUT);
+    channel.connection.thread = Some(thread.clone());
+    ControllerChannel::new(&shared.io, channel, shared.quorum.watch())
+}
+
+fn channel_config(shared: &SharedServer, name: &'static str, retry_timeout: Duration) -> ControllerChannelConfig {
+    let config = &shared.config;
     let listener = config
         .listeners()
         .controller_names()
@@ -52,7 +67,7 @@ pub(crate) fn controller_channel(
     let mut channel = ControllerChannelConfig::new(name, config.node_id(), listener, retry_timeout, socket_timeout);
     channel.connection.dead_peer_timeout = config.dead_peer_timeout(keys::CONTROLLER_SOCKET_TIMEOUT_MS);
     channel.connection.security = shared.security.client(listener);
-    ControllerChannel::new(io, channel, quorum.watch())
+    channel
 }
 
 /// Starts broker registration. `bound` holds the addresses of its listeners.

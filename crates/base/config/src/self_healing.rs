@@ -9,6 +9,8 @@ pub struct SelfHealingConfig {
     pub is_enabled: bool,
     /// `None` if only the session timeout applies to a silent broker.
     pub silence_timeout: Option<Duration>,
+    /// `None` if only the session timeout applies to a broker whose connections to the controller have closed.
+    pub disconnect_grace: Option<Duration>,
     /// `None` if only `replica.lag.time.max.ms` applies to a stalled follower. The value is in whole seconds, because the
     /// leader checks once a second.
     pub stall_timeout: Option<Duration>,
@@ -25,12 +27,15 @@ impl SelfHealingConfig {
         };
         let fetch_period = (config.duration(keys::REPLICA_FETCH_WAIT_MAX_MS) * 4).max(Duration::from_secs(2));
         let stall_timeout = timeout(keys::KLAMM_SELF_HEALING_STALL_MS, keys::REPLICA_LAG_TIME_MAX_MS.name());
+        let grace = keys::KLAMM_FAILURE_DETECTION_GRACE_MS;
         Self {
             is_enabled,
             silence_timeout: timeout(
                 keys::KLAMM_SELF_HEALING_SILENCE_MS,
                 keys::BROKER_SESSION_TIMEOUT_MS.name(),
             ),
+            disconnect_grace: (is_enabled || config.properties().contains(grace.name()))
+                .then(|| config.duration(grace)),
             stall_timeout: stall_timeout.map(|timeout| round_up_to_seconds(timeout.max(fetch_period))),
             fetch_period,
         }

@@ -59,13 +59,13 @@ impl ThreadReplacer {
     }
 
     /// Closes the connections of the threads that stay blocked, so that their clients look for the new leaders. This fails
-    /// their requests in flight, so call it only after a leader change.
-    pub fn disconnect_blocked(&self) {
+    /// their requests in flight, so it affects only those marked with [`crate::Stream::set_retry_safe`] unless `includes_all` is set.
+    pub fn disconnect_blocked(&self, includes_all: bool) {
         for (index, probe) in self.probes.iter().enumerate() {
             if probe.missed_checks < CHECKS_BEFORE_DISCONNECT {
                 continue;
             }
-            let connections = self.threads.thread(index).sockets.shut_down();
+            let connections = self.threads.thread(index).sockets.shut_down(includes_all);
             if connections > 0 {
                 tracing::warn!(
                     thread = index,
@@ -157,11 +157,11 @@ mod tests {
             let _suspended = threads.thread(0).suspend();
             for is_disk_hung in [false, false, false, false, true, true] {
                 replacer.check(is_disk_hung).unwrap();
-                replacer.disconnect_blocked();
+                replacer.disconnect_blocked(true);
             }
             (0..10).for_each(|_| replacer.check(true).unwrap());
             assert!(!server.is_shut_down());
-            replacer.disconnect_blocked();
+            replacer.disconnect_blocked(true);
             assert!(server.is_shut_down());
             let mut received = Vec::<u8>::with_capacity(1);
             let read = time::timeout(Duration::from_secs(60), client.read_buf(&mut received)).await;

@@ -9,6 +9,7 @@
 
 mod config;
 mod directories;
+mod error;
 mod first_image;
 mod heartbeat;
 mod registration;
@@ -21,6 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_client::ClientError;
+use klamm_healing::BrokerHealth;
 use klamm_io::{Backoff, Io, LogRateLimiter, Monotonic, TaskKind, Tasks, time, watch};
 use klamm_metadata::{FEATURES, METADATA_VERSION, VersionRange};
 use klamm_protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
@@ -37,22 +39,9 @@ use crate::controller_channel::ControllerChannel;
 use crate::{BrokerSession, broker_registration_tracker};
 
 pub use config::{AdvertisedListener, BrokerLifecycleConfig};
+pub use error::BrokerLifecycleError;
 pub use first_image::wait_for_first_image;
 pub use state::{BrokerState, BrokerStatus};
-
-/// A fatal lifecycle error that shuts the node down.
-#[derive(Debug, thiserror::Error)]
-pub enum BrokerLifecycleError {
-    #[error("Shutting down because we were unable to register with the controller quorum. Reason: {0}")]
-    RegistrationTimeout(String),
-    #[error("Shutting down because couldn't communicate offline log dir {0} with controllers")]
-    DirectoryFailureTimeout(Uuid),
-    #[error(
-        "Shutting down because log dir {0} has failed, and handling a failed log dir requires metadata.version \
-        3.7-IV2 or later"
-    )]
-    DirectoryFailureUnsupported(Uuid),
-}
 
 /// A handle to the lifecycle task. Clones share it.
 #[derive(Clone, Debug)]
@@ -65,6 +54,7 @@ pub struct BrokerLifecycle {
 #[derive(Clone, Copy, Debug)]
 enum Command {
     ReadyToUnfence,
+    ReportHealth,
     BeginControlledShutdown,
 }
 
@@ -174,6 +164,17 @@ impl BrokerLifecycle {
 
     pub fn session(&self) -> &BrokerSession {
         &self.session
+    }
+
+    /// Publishes the broker's health, and sends a heartbeat immediately if the controller must learn of a new fault.
+    pub fn set_health(&self, health: BrokerHealth) {
+        let before = self.session.health();
+        self.session.set_health(health);
+        let is_newly_impaired = health.impairment().is_some() && before.impairment().is_none();
+        if is_newly_impaired || (health.has_stalled_disk && !before.has_stalled_disk) {
+            // If the queue is full, the next regular heartbeat reports the fault.
+            let _ = self.commands.try_send(Command::ReportHealth);
+        }
     }
 
     pub fn status(&self) -> BrokerStatus {
@@ -316,6 +317,7 @@ impl Lifecycle {
 
     fn on_command(&mut self, command: Command) {
         match (command, self.state) {
+            (Command::ReportHealth, _) => self.send_now(),
             (Command::ReadyToUnfence, _) => {
                 self.is_ready_to_unfence = true;
                 self.send_now();

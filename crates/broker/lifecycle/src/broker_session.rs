@@ -5,7 +5,7 @@
 //! twice.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use klamm_healing::{BrokerHealth, LeaderLease, LeaseInput, TICK_INTERVAL};
@@ -23,6 +23,7 @@ pub struct BrokerSession {
     controller_timeout_ms: Arc<AtomicU64>,
     expires_at: Arc<AtomicU64>,
     lease_expires_at: Arc<AtomicU64>,
+    is_lease_unproven: Arc<AtomicBool>,
     health: Arc<Mutex<BrokerHealth>>,
     /// The time until which this broker counts as being in contact with the active controller.
     in_contact_until: Arc<AtomicU64>,
@@ -47,6 +48,7 @@ impl BrokerSession {
             controller_timeout_ms: Arc::default(),
             expires_at: Arc::new(AtomicU64::new(u64::MAX)),
             lease_expires_at: Arc::new(AtomicU64::new(u64::MAX)),
+            is_lease_unproven: Arc::default(),
             health: Arc::default(),
             in_contact_until: Arc::new(AtomicU64::new(u64::MAX)),
             fetch_period: timeout,
@@ -101,11 +103,18 @@ impl BrokerSession {
     }
 
     async fn renew_lease(self, io: Io, mut lease: LeaderLease, applied: watch::Receiver<Offset>) {
-        while let Some(quorum) = &self.quorum {
+        let Some(mut quorum) = self.quorum.clone() else { return };
+        loop {
+            let known = quorum.borrow().disconnected_at;
             let input = self.lease_input(io.clock.monotonic(), &quorum.borrow(), *applied.borrow());
             let expires_at = Monotonic(0).plus(lease.check(input));
             self.lease_expires_at.store(expires_at.0, Ordering::Relaxed);
-            time::sleep(TICK_INTERVAL).await;
+            self.is_lease_unproven.store(!lease.is_proven(), Ordering::Relaxed);
+            let disconnect = quorum.wait_for(|status| status.disconnected_at != known);
+            if matches!(time::timeout(TICK_INTERVAL, disconnect).await, Ok(Err(_))) {
+                // The quorum task has exited, because the node stops.
+                return;
+            }
         }
     }
 
@@ -116,8 +125,9 @@ impl BrokerSession {
             contacted_at: quorum.contacted_at.map(|at| Duration::from_nanos(at.0)),
             log_end: quorum.end.offset,
             applied,
-            is_metadata_frozen: is_sole_voter || quorum.lacks_majority(),
-            is_replaced: self.health().is_replaced,
+            disconnected_at: quorum.disconnected_at.map(|at| Duration::from_nanos(at.0)),
+            is_sole_voter,
+            is_left_behind: self.health().is_left_behind,
         }
     }
 
@@ -129,6 +139,11 @@ impl BrokerSession {
         } else {
             Lease::Valid
         }
+    }
+
+    /// Returns whether the lease has expired, or holds only because the quorum seems to be down.
+    pub fn is_lease_unproven(&self) -> bool {
+        self.is_lease_unproven.load(Ordering::Relaxed)
     }
 
     pub fn timeout(&self) -> Duration {
@@ -160,7 +175,7 @@ impl BrokerSession {
         *self.health.lock()
     }
 
-    pub fn set_health(&self, health: BrokerHealth) {
+    pub(crate) fn set_health(&self, health: BrokerHealth) {
         *self.health.lock() = health;
     }
 

@@ -13,7 +13,7 @@ use klamm_healing::PeerContact;
 use klamm_io::{Io, Monotonic, time};
 use klamm_protocol::messages::metadata_request::MetadataRequest;
 use klamm_quorum::MetadataCache;
-use klamm_types::NodeId;
+use klamm_types::{NodeId, Offset};
 
 use crate::BrokerChannels;
 
@@ -24,6 +24,8 @@ pub struct FencingCheck {
     brokers: BrokerChannels,
     /// The highest metadata offset of a broker that has reported this broker as fenced.
     fenced_at: AtomicI64,
+    /// The highest metadata offset that a contacted broker has applied.
+    peer_offset: AtomicI64,
     /// The time of the last refresh. The mutex is held for the duration of a refresh.
     refreshed_at: tokio::sync::Mutex<Option<Monotonic>>,
 }
@@ -36,6 +38,7 @@ impl FencingCheck {
             metadata,
             brokers,
             fenced_at: AtomicI64::new(i64::MIN),
+            peer_offset: AtomicI64::new(i64::MIN),
             refreshed_at: tokio::sync::Mutex::default(),
         }
     }
@@ -43,6 +46,11 @@ impl FencingCheck {
     /// Returns whether this broker is known to be fenced in metadata that it has not applied yet.
     pub fn is_fenced(&self) -> bool {
         self.fenced_at.load(Ordering::Relaxed) > self.metadata.last_offset().0
+    }
+
+    /// Returns whether [`Self::contact_peers`] has found a broker that has applied the metadata record at `offset`.
+    pub fn has_peer_applied(&self, offset: Offset) -> bool {
+        self.peer_offset.load(Ordering::Relaxed) >= offset.0
     }
 
     /// Queries a few brokers, unless the last result is still fresh.
@@ -93,7 +101,12 @@ impl FencingCheck {
             Err(_) | Ok(Err(ClientError::Disconnected { .. } | ClientError::RequestTimeout { .. })) => {
                 PeerContact::Silent
             }
-            Ok(_) => PeerContact::Responsive,
+            Ok(Err(_)) => PeerContact::Responsive,
+            Ok(Ok(versions)) => {
+                self.peer_offset
+                    .fetch_max(versions.finalized_features_epoch, Ordering::Relaxed);
+                PeerContact::Responsive
+            }
         }
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use klamm_client::{ClientSecurity, ConnectionConfig};
+use klamm_client::ConnectionConfig;
 use klamm_config::{NodeConfig, keys};
 use klamm_io::{Io, ThreadHandle};
 use klamm_lifecycle::{BrokerChannels, BrokerSession};
@@ -95,13 +95,14 @@ impl CoordinatorShards {
 
 impl Coordinators {
     /// Starts the coordinators' background tasks, which send transaction markers and share state changes and prune logs.
+    /// `connection` has the security settings and the thread of their connections to other brokers.
     pub fn start(
         io: &Io,
         config: &Arc<NodeConfig>,
         metadata: &MetadataCache,
         replicas: &Arc<ReplicaManager>,
         shards: CoordinatorShards,
-        security: ClientSecurity,
+        connection: ConnectionConfig,
     ) -> Self {
         let CoordinatorShards {
             config: current_config,
@@ -120,9 +121,8 @@ impl Coordinators {
             let connection = ConnectionConfig {
                 client_id: format!("broker-{}-{purpose}", config.node_id()),
                 request_timeout: timeout,
-                security: security.clone(),
                 dead_peer_timeout: config.dead_peer_timeout(keys::REQUEST_TIMEOUT_MS),
-                ..ConnectionConfig::default()
+                ..connection.clone()
             };
             BrokerChannels::new(io, metadata.clone(), listener, connection)
         };

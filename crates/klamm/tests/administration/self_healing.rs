@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use klamm_builders::requests;
+use klamm_builders::{batches, requests};
 use klamm_client::{
     Admin, Client, ClientConfig, ClientError, Connection, ConnectionConfig, Endpoint, EndpointKind,
     create_topics_request, new_topic,
 };
 use klamm_io::time;
 use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
-use klamm_types::{ErrorCode, TopicPartition};
+use klamm_types::{ErrorCode, TopicPartition, Uuid};
 
 use super::cluster::{SimulatedCluster, with_cluster, with_one_controller};
 use super::status::check_readiness;
@@ -102,6 +102,39 @@ fn an_isolated_or_replaced_broker_fails_waiting_requests_and_is_not_ready() {
             cluster.net.heal();
             time::sleep(Duration::from_secs(20)).await;
             check_readiness(&cluster, 2, "ready").await;
+        });
+    }
+}
+
+#[test]
+fn a_leader_that_loses_the_controller_acknowledges_writes_only_while_it_still_leads() {
+    for (properties, is_only_demoted, leader) in [
+        ("", false, 3),
+        ("", true, 3),
+        ("klamm.self.healing.enable=false", false, 2),
+    ] {
+        with_one_controller(properties, |cluster| async move {
+            if is_only_demoted {
+                cluster
+                    .output("topics --create --topic pair --replica-assignment 3:2 --config min.insync.replicas=2")
+                    .await;
+            }
+            create_topic(&cluster, [2, 3, 1]).await;
+            let connection = connect(&cluster, "n2", 9092).await;
+            cluster.net.refuse(cluster.host(2).ip, cluster.host(1).ip);
+            time::sleep(Duration::from_millis(500)).await;
+            assert_eq!(leader_and_isr_size(&cluster).await.0, leader, "{properties}");
+            let request = requests::produce(
+                ("t", Uuid::ZERO),
+                0,
+                batches::keyless(cluster.io().clock.wall(), b"v"),
+                1,
+                20_000,
+            );
+            let response = connection.send_version(&request, 12).await;
+            let is_acknowledged =
+                response.is_ok_and(|response| response.responses[0].partition_responses[0].error_code == 0);
+            assert_eq!(is_acknowledged, leader == 2, "{properties} {is_only_demoted}");
         });
     }
 }

@@ -11,7 +11,7 @@ use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use klamm_protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 use klamm_protocol::messages::broker_registration_change_record::BrokerRegistrationChangeRecord;
-use klamm_protocol::private_tags::{FORCE_FENCING_TAG, SESSION_TIMEOUT_TAG, STAY_DEMOTED_TAG};
+use klamm_protocol::private_tags::{FORCE_FENCING_TAG, SESSION_TIMEOUT_TAG, STALLED_DISK_TAG, STAY_DEMOTED_TAG};
 use klamm_types::{BrokerEpoch, ErrorCode, NodeId, Offset, Timestamp, Uuid};
 
 use crate::controller::Decision;
@@ -231,6 +231,7 @@ pub(crate) fn read_symptoms(request: &BrokerHeartbeatRequest) -> Heartbeat {
         wants_fence: request.want_fence,
         forces_fence: has_field(FORCE_FENCING_TAG),
         is_demoted: has_field(STAY_DEMOTED_TAG),
+        has_stalled_disk: has_field(STALLED_DISK_TAG),
         reports_directory_failure: false,
     }
 }

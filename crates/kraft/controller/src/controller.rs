@@ -66,8 +66,6 @@ pub struct ControllerConfig {
     pub cluster_id: String,
     /// `broker.session.timeout.ms`
     pub session_timeout_ms: i64,
-    /// `klamm.failure.detection.grace.ms`
-    pub failure_detection_grace_ms: i64,
     /// `klamm.self.healing.*`
     pub self_healing: SelfHealingConfig,
     /// `metadata.max.idle.interval.ms`; 0 writes no records to an idle log.
@@ -107,7 +105,6 @@ impl ControllerConfig {
             node_id: node.node_id(),
             cluster_id: cluster_id.to_owned(),
             session_timeout_ms: node.get(keys::BROKER_SESSION_TIMEOUT_MS).into(),
-            failure_detection_grace_ms: node.get(keys::KLAMM_FAILURE_DETECTION_GRACE_MS).into(),
             self_healing: SelfHealingConfig::new(&node),
             idle_interval_ms: node.get(keys::METADATA_MAX_IDLE_INTERVAL_MS).into(),
             rebalance_interval_ms: if rebalances {

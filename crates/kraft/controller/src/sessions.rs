@@ -116,7 +116,10 @@ impl BrokerSessions {
             own_id: config.node_id,
             arbiter: Arbiter::new(config.node_id, config.self_healing, config.session_timeout_ms),
             timeout_ms: config.session_timeout_ms,
-            grace_ms: config.failure_detection_grace_ms,
+            grace_ms: config
+                .self_healing
+                .disconnect_grace
+                .map_or(config.session_timeout_ms, |grace| grace.as_millis() as i64),
             sessions: BTreeMap::new(),
             metadata_offsets: BTreeMap::new(),
             shutdown_offsets: BTreeMap::new(),

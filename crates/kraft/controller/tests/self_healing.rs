@@ -3,7 +3,7 @@
 
 use klamm_controller::Connectivity;
 use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
-use klamm_protocol::private_tags::STAY_DEMOTED_TAG;
+use klamm_protocol::private_tags::{STALLED_DISK_TAG, STAY_DEMOTED_TAG};
 
 use crate::cluster::Cluster;
 use crate::connections::{advance, is_fenced, report_connectivity};
@@ -48,6 +48,22 @@ fn a_silent_broker_is_fenced_early_unless_a_setting_prevents_it() {
         assert!(!is_fenced(&cluster, 2));
         run(&mut cluster, 500, &[1, 3]);
         assert_eq!(is_fenced(&cluster, 2), properties.is_empty(), "{properties}");
+    }
+}
+
+#[test]
+fn a_silent_broker_keeps_its_session_if_the_disk_of_a_successor_has_just_stalled() {
+    for (stalled, ms_before, is_fenced_early) in [(3, 0, false), (3, 4_000, false), (3, 6_000, true), (2, 0, true)] {
+        let mut cluster = start(&[1, 2, 3], "");
+        cluster.request(BrokerHeartbeatRequest {
+            unknown_tagged_fields: vec![(STALLED_DISK_TAG, Default::default())],
+            ..cluster.heartbeat_request(stalled)
+        });
+        run(&mut cluster, ms_before, &[1, 2, 3]);
+        run(&mut cluster, 8_500, &[1, 3]);
+        assert_eq!(is_fenced(&cluster, 2), is_fenced_early, "{stalled} {ms_before}");
+        run(&mut cluster, 1_000, &[1, 3]);
+        assert!(is_fenced(&cluster, 2));
     }
 }
 

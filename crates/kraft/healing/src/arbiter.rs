@@ -2,7 +2,8 @@
 //! which broker may be fenced or demoted.
 //!
 //! Silence is measured in observed time, which advances only while this controller runs, commits its records and receives
-//! requests from most brokers. A starved or isolated controller therefore blames no broker.
+//! requests from most brokers. A starved or isolated controller therefore blames no broker. Silence does not count either while
+//! another broker's disk is stalled, because that broker would not do better.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -35,6 +36,8 @@ pub struct Heartbeat {
     pub forces_fence: bool,
     /// See [`crate::BrokerHealth::is_demoted`].
     pub is_demoted: bool,
+    /// See [`crate::BrokerHealth::has_stalled_disk`].
+    pub has_stalled_disk: bool,
     pub reports_directory_failure: bool,
 }
 
@@ -75,6 +78,8 @@ struct BrokerHistory {
     silences: u32,
     /// The last time at which the broker reported that its former followers cannot connect to it.
     unreachable_at: Option<Timestamp>,
+    /// The last time at which the broker reported a stalled disk.
+    disk_stalled_at: Option<Timestamp>,
 }
 
 impl BrokerHistory {
@@ -122,8 +127,16 @@ impl Arbiter {
             return;
         }
         let is_reliable = elapsed_ms <= OBSERVATION_GAP_MS_MAX && self.are_most_responsive(now, cluster);
-        for health in self.brokers.values_mut() {
-            if !is_reliable {
+        let stalls = unfenced_ids(cluster).filter_map(|id| Some((id, self.brokers.get(&id)?.disk_stalled_at?)));
+        let stalls: Vec<_> = stalls
+            .filter(|(_, at)| now < at.plus_ms(CATCH_UP_MS + self.session_timeout_ms))
+            .collect();
+        for (id, health) in &mut self.brokers {
+            // A successor whose disk was stalled lacks `acks=1` records, which survive if the silent broker returns.
+            let has_stalled_peer = stalls
+                .iter()
+                .any(|(peer, at)| peer != id && health.contacted_at < Some(at.plus_ms(CATCH_UP_MS)));
+            if !is_reliable || has_stalled_peer {
                 health.silence_ms = health.silence_ms.min(FETCH_INTERVAL_MS);
             } else if is_log_committed {
                 // A slow commit delays the response to a heartbeat, and therefore the next heartbeat.
@@ -157,6 +170,9 @@ impl Arbiter {
         let is_stalled = health.is_monitored && is_lagging && advanced_since.is_none() && !heartbeat.wants_fence;
         health.stalled_since = is_stalled.then_some(health.stalled_since.unwrap_or(now));
         health.requests_fencing = heartbeat.wants_fence && (!is_fenced || health.has_open_incident);
+        if heartbeat.has_stalled_disk {
+            health.disk_stalled_at = Some(now);
+        }
         if is_unreachable {
             health.unreachable_at = Some(now);
         }
@@ -381,6 +397,8 @@ const FETCH_GAP_MS_MAX: i64 = 1_200;
 const HEARTBEAT_GAP_MS_MAX: i64 = 2_300;
 /// A longer gap between two decisions shows that the controller was starved, because each metadata fetch is a decision.
 const OBSERVATION_GAP_MS_MAX: i64 = 1_000;
+/// The time that a follower may need after its last report of a stalled disk: one heartbeat interval, and then to catch up.
+const CATCH_UP_MS: i64 = 5_000;
 const RECHECK_MS_MIN: i64 = 50;
 const METADATA_PROGRESS_MS_MAX: i64 = 3_000;
 /// A short session timeout does not shorten the time that a broker needs to apply a large change.

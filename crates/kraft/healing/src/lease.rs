@@ -1,7 +1,7 @@
-//! The time for which a broker knows that no controller has replaced it as a partition leader for silence (decision 37).
+//! The time for which a broker knows that no controller has replaced it as a partition leader (decision 37).
 //!
-//! A Klamm controller fences a broker after a few seconds without a metadata fetch. A broker that wakes from a longer pause
-//! would otherwise acknowledge its queued `acks=1` writes, and then truncate them.
+//! A Klamm controller fences a broker after a few seconds without a metadata fetch, and almost immediately after its
+//! connections close. Without a lease, such a broker would acknowledge `acks=1` writes and then truncate them.
 
 use std::time::Duration;
 
@@ -16,10 +16,12 @@ pub struct LeaderLease {
     term: Duration,
     /// The number of checks without a renewal after which Kafka would have fenced this broker too.
     outage_checks: u32,
+    /// The end of the lease that contacts with the controller have proven.
     expires_at: Duration,
     checked_at: Duration,
     /// The newest contact. The response may have waited in a socket during a pause, so it proves nothing by itself.
     contacted_at: Option<Duration>,
+    disconnected_at: Option<Duration>,
     /// A time after which a request has reached the controller, and the log end offset that the broker must apply first.
     confirmation: Option<(Duration, Offset)>,
     /// The first confirmation since the lease expired.
@@ -36,40 +38,50 @@ pub struct LeaseInput {
     pub log_end: Offset,
     /// The offset of the last metadata record that the partitions reflect.
     pub applied: Offset,
-    /// Whether no other controller can change the metadata.
-    pub is_metadata_frozen: bool,
-    /// Whether another broker has reported that this one is fenced.
-    pub is_replaced: bool,
+    /// The last time at which a connection to the active controller failed, or on that controller, one from another voter.
+    pub disconnected_at: Option<Duration>,
+    /// Whether this node is the only voter, so that no other controller can change the metadata.
+    pub is_sole_voter: bool,
+    /// See [`crate::BrokerHealth::is_left_behind`].
+    pub is_left_behind: bool,
 }
 
 impl LeaderLease {
     /// Creates the lease of a broker that has not registered yet, and therefore cannot be fenced for a whole term.
     pub fn new(now: Duration, silence_timeout: Duration, session_timeout: Duration) -> Self {
-        let term = silence_timeout.saturating_sub(SAFETY_MARGIN);
+        let term = silence_timeout.saturating_sub(SAFETY_MARGIN).max(TERM_MIN);
         Self {
             term,
-            outage_checks: session_timeout.div_duration_f64(TICK_INTERVAL) as u32,
+            outage_checks: session_timeout.min(OUTAGE_WAIT_MAX).div_duration_f64(TICK_INTERVAL) as u32,
             expires_at: now + term,
             checked_at: now,
             contacted_at: None,
+            disconnected_at: None,
             confirmation: None,
             recovered_at: None,
             unconfirmed_checks: 0,
         }
     }
 
-    /// Returns the time at which the lease expires. Call it once per [`TICK_INTERVAL`].
+    /// Returns the time at which the lease expires. Call it once per [`TICK_INTERVAL`], and after a disconnect.
     pub fn check(&mut self, input: LeaseInput) -> Duration {
         let was_paused = input
             .now
             .saturating_sub(std::mem::replace(&mut self.checked_at, input.now))
             >= self.term;
-        self.unconfirmed_checks = if was_paused || input.is_replaced {
+        self.unconfirmed_checks = if was_paused {
             0
         } else {
             self.unconfirmed_checks.saturating_add(1)
         };
-        if input.contacted_at > self.contacted_at {
+        if input.disconnected_at > self.disconnected_at {
+            self.disconnected_at = input.disconnected_at;
+            self.expires_at = self.expires_at.min(input.now);
+            self.contacted_at = None;
+            self.confirmation = None;
+            self.recovered_at = None;
+        }
+        if input.contacted_at > self.contacted_at.max(self.disconnected_at) {
             // The request with the newer response was sent after the previous response had arrived.
             let previous = std::mem::replace(&mut self.contacted_at, input.contacted_at);
             self.confirmation = self.confirmation.or(previous.map(|at| (at, input.log_end)));
@@ -77,13 +89,21 @@ impl LeaderLease {
         if let Some((confirmed_at, _)) = self.confirmation.take_if(|(_, end)| input.applied + 1 >= *end) {
             self.renew(confirmed_at, input.now);
         }
-        if input.is_replaced {
-            self.expires_at = self.expires_at.min(input.now);
-        } else if (input.is_metadata_frozen && !was_paused) || self.unconfirmed_checks > self.outage_checks {
-            // An isolated broker cannot tell its state from an outage of the quorum, during which Kafka keeps serving.
+        if input.is_sole_voter && !was_paused {
             self.expires_at = input.now + self.term;
         }
-        self.expires_at
+        // An isolated broker cannot tell its state from an outage of the quorum, during which Kafka keeps serving.
+        let assumes_outage = self.unconfirmed_checks > self.outage_checks && !input.is_left_behind;
+        if assumes_outage {
+            input.now + self.term
+        } else {
+            self.expires_at
+        }
+    }
+
+    /// Returns whether the lease held at the last check without the assumption of an outage.
+    pub fn is_proven(&self) -> bool {
+        self.checked_at < self.expires_at
     }
 
     fn renew(&mut self, confirmed_at: Duration, now: Duration) {
@@ -102,6 +122,10 @@ impl LeaderLease {
 
 /// Covers the difference between the rates of two clocks, and the way from the last check to the response.
 const SAFETY_MARGIN: Duration = Duration::from_millis(250);
+/// Metadata fetches could not renew a shorter lease in time. Only a session timeout is ever shorter, and Kafka has no lease for it.
+const TERM_MIN: Duration = Duration::from_millis(1500);
+/// The default session timeout. A longer wait would exceed the request timeouts of clients.
+const OUTAGE_WAIT_MAX: Duration = Duration::from_secs(9);
 /// The contact that an expired lease needs, because the controller may have decided just before it, and still be writing.
 const RECOVERY: Duration = Duration::from_millis(500);
 
@@ -113,6 +137,7 @@ mod tests {
     struct Broker {
         lease: LeaderLease,
         input: LeaseInput,
+        expires_at: Duration,
     }
 
     impl Broker {
@@ -122,17 +147,22 @@ mod tests {
                 contacted_at: None,
                 log_end: Offset(10),
                 applied: Offset(9),
-                is_metadata_frozen: false,
-                is_replaced: false,
+                disconnected_at: None,
+                is_sole_voter: false,
+                is_left_behind: false,
             };
             let lease = LeaderLease::new(input.now, Duration::from_millis(2500), Duration::from_secs(9));
-            let mut broker = Self { lease, input };
+            let mut broker = Self {
+                lease,
+                input,
+                expires_at: Duration::ZERO,
+            };
             assert_eq!(broker.run(60_000, true), 0);
             broker
         }
 
         fn has_lease(&self) -> bool {
-            self.input.now < self.lease.expires_at
+            self.input.now < self.expires_at
         }
 
         fn pause(&mut self, ms: u64) {
@@ -146,7 +176,7 @@ mod tests {
                 if has_contact && check % 2 == 0 {
                     self.input.contacted_at = Some(self.input.now);
                 }
-                self.lease.check(self.input);
+                self.expires_at = self.lease.check(self.input);
                 self.pause(250);
                 ms_without_lease += 250 * u64::from(!self.has_lease());
             }
@@ -187,20 +217,33 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_that_is_known_to_be_fenced_gets_no_lease_from_an_outage() {
-        for is_known in [true, false] {
-            let mut broker = Broker::running();
-            broker.input.is_metadata_frozen = is_known;
-            broker.input.is_replaced = true;
-            assert_eq!(broker.run(60_000, false), 60_000);
-        }
+    fn a_broker_that_is_left_behind_assumes_no_outage() {
+        let mut broker = Broker::running();
+        broker.run(3000, false);
+        broker.input.is_left_behind = true;
+        assert_eq!(broker.run(60_000, false), 60_000);
+        assert_eq!(broker.run(10_000, true), 1000);
+    }
+
+    #[test]
+    fn a_disconnect_ends_the_lease_immediately() {
+        let mut broker = Broker::running();
+        broker.input.disconnected_at = Some(broker.input.now);
+        assert_eq!(broker.run(500, false) + broker.run(10_000, true), 1500);
+    }
+
+    #[test]
+    fn a_tiny_timeout_still_allows_a_lease() {
+        let mut broker = Broker::running();
+        broker.lease = LeaderLease::new(broker.input.now, Duration::ZERO, Duration::from_secs(9));
+        assert_eq!(broker.run(60_000, true), 0);
     }
 
     #[test]
     fn a_broker_serves_through_an_outage_of_the_quorum_but_not_through_a_pause() {
-        for (is_known, expected_ms) in [(true, 0), (false, 7750)] {
+        for (is_sole_voter, expected_ms) in [(true, 0), (false, 7750)] {
             let mut broker = Broker::running();
-            broker.input.is_metadata_frozen = is_known;
+            broker.input.is_sole_voter = is_sole_voter;
             assert_eq!(broker.run(60_000, false), expected_ms);
             broker.pause(5000);
             assert_eq!(broker.run(250, false), 250);

@@ -17,6 +17,8 @@ pub struct Tick {
     pub peers: BTreeMap<NodeId, bool>,
     /// Whether this broker has started, and reaches no active controller.
     pub has_lost_controller: bool,
+    /// Whether this broker has started, and its [lease](crate::LeaderLease::is_proven) is not proven.
+    pub lacks_lease: bool,
     /// The longer of this broker's and the controller's `broker.session.timeout.ms`.
     pub session_timeout: Duration,
     /// One sample per log directory, always in the same order.
@@ -86,6 +88,8 @@ pub enum Observation {
         best: Option<PeerContact>,
         /// Whether a broker with newer metadata lists this one as fenced.
         is_fenced: bool,
+        /// Whether another broker has applied metadata that this one has not even stored.
+        is_left_behind: bool,
     },
 }
 

@@ -23,6 +23,8 @@ private_tags! {
         FORCE_FENCING_TAG = 0x4b55;
         /// An empty field by which a broker requests the controller's `broker.session.timeout.ms`. The response has it as an INT64.
         SESSION_TIMEOUT_TAG = 0x4b56;
+        /// An empty field by which a broker reports that one of its disks is stalled.
+        STALLED_DISK_TAG = 0x4b5c;
     }
     DescribeLogDirs {
         BROKER_ACTIVITY_TAG = 0x4b4c;

@@ -36,7 +36,7 @@ pub(super) fn log(event: &Event) {
             is_isolated,
             is_fenced,
             "disconnecting clients periodically, because this broker reaches no active controller and has probably been \
-             replaced; check its network"
+             replaced; check its network and its metadata disk"
         ),
     }
 }

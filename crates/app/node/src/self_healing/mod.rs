@@ -68,7 +68,7 @@ impl Driver {
                     healer.tick(self.measure())
                 }
             };
-            self.lifecycle.session().set_health(healer.health());
+            self.lifecycle.set_health(healer.health());
             running.extend(actions.into_iter().map(|action| self.execute(action)));
         }
     }
@@ -83,6 +83,7 @@ impl Driver {
             is_active: has_started && cluster.is_active(own_id),
             peers: peers.map(|broker| (broker.id, broker.is_active())).collect(),
             has_lost_controller: has_started && has_lost_controller(&self.shared.quorum.status()),
+            lacks_lease: has_started && self.lifecycle.session().is_lease_unproven(),
             session_timeout: self.lifecycle.session().longest_timeout(),
             disks: self
                 .replicas
@@ -111,6 +112,7 @@ impl Driver {
                     .await;
             }
             Action::DisconnectClients => self.shared.sockets.quotas().close_all(),
+            Action::DisconnectBlocked { includes_all } => self.shared.sockets.disconnect_blocked_threads(includes_all),
             Action::Log(event) => event_log::log(&event),
         }
         None
@@ -130,12 +132,12 @@ impl Driver {
             Query::LargePackets(peers, timeout) => Box::pin(self.peers.exchange_large_packets(&peers, timeout)).await,
             Query::Handover(followers) => Box::pin(self.peers.check_handover(&followers)).await,
             Query::Probes(peers) => Box::pin(self.peers.request_probes(&peers)).await,
-            Query::Contact => Box::pin(self.peers.check_contact()).await,
+            Query::Contact => Box::pin(self.peers.check_contact(&self.shared.quorum)).await,
         }
     }
 }
 
-/// A blocked metadata disk does not count, because heartbeat responses then still report a fencing.
+/// A blocked metadata disk does not count, because it is no fault of the network. It ends the lease instead.
 fn has_lost_controller(quorum: &QuorumStatus) -> bool {
     !quorum.has_controller() && quorum.disk_blocked_since.is_none()
 }

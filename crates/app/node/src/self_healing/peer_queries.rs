@@ -9,6 +9,7 @@ use klamm_client::{HealthReport, ReachabilityProbe, read_software_version, softw
 use klamm_healing::{Observation, PeerContact, PeerStatus, Software};
 use klamm_io::{TaskKind, Tasks, time};
 use klamm_lifecycle::{BrokerChannels, ControllerChannel, FencingCheck, LargePacketCheck};
+use klamm_quorum::QuorumHandle;
 use klamm_replica::ReplicaManager;
 use klamm_types::NodeId;
 
@@ -65,7 +66,7 @@ impl PeerQueries {
         Observation::Probes(join_all(probes).await.into_iter().flatten().collect())
     }
 
-    pub(super) async fn check_contact(&self) -> Observation {
+    pub(super) async fn check_contact(&self, quorum: &QuorumHandle) -> Observation {
         let best = self.fencing.contact_peers().await;
         if best != Some(PeerContact::Silent) {
             self.fencing.refresh().await;
@@ -73,6 +74,7 @@ impl PeerQueries {
         Observation::Contact {
             best,
             is_fenced: self.fencing.is_fenced(),
+            is_left_behind: self.fencing.has_peer_applied(quorum.status().end.offset),
         }
     }
 

@@ -42,7 +42,7 @@ keys! {
     BROKER_SESSION_TIMEOUT_MS: i32 = medium("broker.session.timeout.ms", "9000");
     /// The controller fences a broker that loses all its connections to the controller and does not reconnect within
     /// this time. A value of at least broker.session.timeout.ms disables this, so that only missed heartbeats fence a
-    /// broker.
+    /// broker. The default does not apply with klamm.self.healing.enable=false.
     KLAMM_FAILURE_DETECTION_GRACE_MS: i32 =
         medium("klamm.failure.detection.grace.ms", "100").at_least(0).internal();
     /// Whether leadership moves away from a broker that is silent, unreachable for its followers, or unable to follow the

@@ -10,7 +10,7 @@ use std::io;
 use std::ops::{Deref, DerefMut};
 use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use rustix::net::Shutdown;
@@ -18,14 +18,18 @@ use rustix::net::Shutdown;
 #[derive(Debug, Default)]
 pub(crate) struct SocketSet {
     members: Mutex<Members>,
-    /// The sockets with a lower ID have been shut down.
-    first_live_id: AtomicU64,
 }
 
 #[derive(Debug, Default)]
 struct Members {
     next_id: u64,
-    descriptors: BTreeMap<u64, RawFd>,
+    descriptors: BTreeMap<u64, (RawFd, Arc<Flags>)>,
+}
+
+#[derive(Debug, Default)]
+struct Flags {
+    is_retry_safe: AtomicBool,
+    is_shut_down: AtomicBool,
 }
 
 /// A socket that may belong to a [`SocketSet`]. The socket must not be replaced through a mutable reference.
@@ -40,6 +44,7 @@ pub(super) struct TrackedSocket<S> {
 struct Membership {
     set: Arc<SocketSet>,
     id: u64,
+    flags: Arc<Flags>,
 }
 
 impl SocketSet {
@@ -47,17 +52,21 @@ impl SocketSet {
         self.members.lock().descriptors.is_empty()
     }
 
-    /// Shuts down the sockets that have joined since the previous call, and returns their number.
-    pub(crate) fn shut_down(&self) -> usize {
-        let members = self.members.lock();
-        let first = self.first_live_id.swap(members.next_id, Ordering::SeqCst);
-        for (_, descriptor) in members.descriptors.range(first..) {
+    /// Shuts down all open sockets, or only those whose clients retry safely, and returns their number.
+    pub(crate) fn shut_down(&self, includes_all: bool) -> usize {
+        let mut count = 0;
+        for (descriptor, flags) in self.members.lock().descriptors.values() {
+            let is_selected = includes_all || flags.is_retry_safe.load(Ordering::Relaxed);
+            if !is_selected || flags.is_shut_down.swap(true, Ordering::SeqCst) {
+                continue;
+            }
+            count += 1;
             // SAFETY: the file descriptor stays open while it is in the set, and the set is locked.
             let socket = unsafe { BorrowedFd::borrow_raw(*descriptor) };
             // An error means that the peer has already disconnected.
             let _ = rustix::net::shutdown(socket, Shutdown::Both);
         }
-        members.descriptors.range(first..).count()
+        count
     }
 }
 
@@ -72,7 +81,13 @@ impl<S> TrackedSocket<S> {
     pub(super) fn is_shut_down(&self) -> bool {
         self.membership
             .as_ref()
-            .is_some_and(|member| member.id < member.set.first_live_id.load(Ordering::SeqCst))
+            .is_some_and(|member| member.flags.is_shut_down.load(Ordering::SeqCst))
+    }
+
+    pub(super) fn set_retry_safe(&self, is_retry_safe: bool) {
+        if let Some(member) = &self.membership {
+            member.flags.is_retry_safe.store(is_retry_safe, Ordering::Relaxed);
+        }
     }
 
     /// Removes the socket from its set.
@@ -86,9 +101,14 @@ impl TrackedSocket<std::net::TcpStream> {
         let mut members = set.members.lock();
         let id = members.next_id;
         members.next_id += 1;
-        members.descriptors.insert(id, self.socket.as_raw_fd());
+        let flags = Arc::<Flags>::default();
+        members.descriptors.insert(id, (self.socket.as_raw_fd(), flags.clone()));
         drop(members);
-        self.membership = Some(Box::new(Membership { set: set.clone(), id }));
+        self.membership = Some(Box::new(Membership {
+            set: set.clone(),
+            id,
+            flags,
+        }));
     }
 
     /// Registers the socket with the runtime of the caller.
@@ -101,7 +121,9 @@ impl TrackedSocket<std::net::TcpStream> {
         let mut members = member.set.members.lock();
         members.descriptors.remove(&member.id);
         let socket = tokio::net::TcpStream::from_std(socket)?;
-        members.descriptors.insert(member.id, socket.as_raw_fd());
+        members
+            .descriptors
+            .insert(member.id, (socket.as_raw_fd(), member.flags.clone()));
         drop(members);
         Ok(TrackedSocket {
             membership: Some(member),
@@ -137,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shutdown_reaches_neither_closed_nor_later_sockets() {
+    fn a_shutdown_reaches_only_the_selected_open_sockets() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let set = Arc::new(SocketSet::default());
         let connect = || {
@@ -148,7 +170,11 @@ mod tests {
         drop(connect());
         assert!(set.is_empty());
         let earlier = connect();
-        assert_eq!([set.shut_down(), set.shut_down()], [1, 0]);
+        let retrying = connect();
+        retrying.set_retry_safe(true);
+        assert_eq!(set.shut_down(false), 1);
+        assert!(retrying.is_shut_down() && !earlier.is_shut_down());
+        assert_eq!([set.shut_down(true), set.shut_down(true)], [1, 0]);
         assert!(earlier.is_shut_down());
         assert!(!connect().is_shut_down());
     }

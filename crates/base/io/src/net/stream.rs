@@ -98,6 +98,11 @@ impl Stream {
         }
     }
 
+    /// Declares whether the peer repeats its requests without loss or duplication if this socket is shut down.
+    pub fn set_retry_safe(&self, is_retry_safe: bool) {
+        self.transport().set_retry_safe(is_retry_safe);
+    }
+
     /// Returns whether the socket was shut down because its thread was blocked. Data that it had received remains readable.
     pub fn is_shut_down(&self) -> bool {
         self.transport().is_shut_down()

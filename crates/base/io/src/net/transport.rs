@@ -37,6 +37,14 @@ pub(super) enum TransportWriteHalf {
 }
 
 impl Transport {
+    pub(super) fn set_retry_safe(&self, is_retry_safe: bool) {
+        match self {
+            Self::Tcp(stream) => stream.set_retry_safe(is_retry_safe),
+            #[cfg(feature = "sim")]
+            Self::Sim(_) => {}
+        }
+    }
+
     pub(super) fn is_shut_down(&self) -> bool {
         match self {
             Self::Tcp(stream) => stream.is_shut_down(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use klamm_protocol::UnknownTaggedFields;
 use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use klamm_protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
-use klamm_protocol::private_tags::{FORCE_FENCING_TAG, SESSION_TIMEOUT_TAG, STAY_DEMOTED_TAG};
+use klamm_protocol::private_tags::{FORCE_FENCING_TAG, SESSION_TIMEOUT_TAG, STALLED_DISK_TAG, STAY_DEMOTED_TAG};
 use klamm_types::{BrokerEpoch, Uuid};
 use tracing::warn;
 
@@ -26,6 +26,9 @@ impl Lifecycle {
             unknown_tagged_fields.push((FORCE_FENCING_TAG, Default::default()));
         }
         unknown_tagged_fields.push((SESSION_TIMEOUT_TAG, Default::default()));
+        if self.config.session.health().has_stalled_disk {
+            unknown_tagged_fields.push((STALLED_DISK_TAG, Default::default()));
+        }
         BrokerHeartbeatRequest {
             broker_id: self.config.node_id.0,
             broker_epoch: epoch.0,

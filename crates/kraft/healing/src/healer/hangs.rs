@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use klamm_types::NodeId;
 
-use super::TICK_INTERVAL;
 use super::context::{Context, Kind};
+use super::count_while;
 use crate::backoff::Backoff;
 use crate::outlier::is_outlier;
-use crate::{DiskOrders, DiskSample, DiskState, Event, PeerStatus, PlanResult, Query};
+use crate::{Action, DiskOrders, DiskSample, DiskState, Event, PeerStatus, PlanResult, Query};
 
 #[derive(Debug, Default)]
 pub(super) struct Hangs {
@@ -26,6 +26,8 @@ pub(super) struct Hangs {
     /// The time for which [`PlanResult::leads_unopened`] has been true.
     unopened_for: Duration,
     is_hung: bool,
+    /// The highest number of leaderships since the last tick without a hang.
+    leaderships_max: usize,
 }
 
 #[derive(Debug, Default)]
@@ -53,6 +55,7 @@ impl Hangs {
         context.query(Kind::Threads, |_| Query::Threads);
         self.check_disks(context);
         self.check_broker(context, disk_hung_for);
+        self.release_clients(context, disk_hung_for);
     }
 
     pub(super) fn on_peer_health(&mut self, peers: &BTreeMap<NodeId, PeerStatus>) {
@@ -80,6 +83,19 @@ impl Hangs {
                     healthy_peers: self.healthy_peers.clone(),
                     suspends_followers: context.heals_replication(),
                 })
+            });
+        }
+    }
+
+    /// Clients on a blocked network thread do not learn of a new leader. Disconnecting them discards their requests, which is
+    /// harmless if they retry safely, or if this broker leads nothing and would reject all their writes anyway.
+    fn release_clients(&mut self, context: &mut Context, disk_hung_for: Duration) {
+        let leaderships = context.tick.leaderships;
+        if disk_hung_for.is_zero() || leaderships >= self.leaderships_max {
+            self.leaderships_max = leaderships;
+        } else {
+            context.apply_remedy(Action::DisconnectBlocked {
+                includes_all: leaderships == 0,
             });
         }
     }
@@ -125,15 +141,6 @@ impl Disk {
         } else {
             DiskState::Overdue
         }
-    }
-}
-
-/// Adds one tick to `elapsed` if the condition holds, and resets it otherwise.
-fn count_while(condition: bool, elapsed: Duration) -> Duration {
-    if condition {
-        elapsed + TICK_INTERVAL
-    } else {
-        Duration::ZERO
     }
 }
 

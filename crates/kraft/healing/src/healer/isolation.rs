@@ -6,18 +6,21 @@
 
 use std::time::Duration;
 
-use super::TICK_INTERVAL;
 use super::context::{Context, Kind};
+use super::{TICK_INTERVAL, count_while};
 use crate::{Action, Event, PeerContact, Query};
 
-/// The findings since the broker last had contact with the active controller.
+/// The findings since the broker last had both a lease and contact with the active controller.
 #[derive(Debug, Default)]
 pub(super) struct Isolation {
+    /// The time for which the broker has lacked either.
+    doubted_for: Duration,
+    /// The time for which the broker has had no contact.
     lost_for: Duration,
     /// The time for which no other broker has responded.
     unanswered_for: Duration,
     is_isolated: bool,
-    is_replaced: bool,
+    is_left_behind: bool,
     is_logged: bool,
 }
 
@@ -26,25 +29,37 @@ impl Isolation {
         self.is_isolated
     }
 
-    pub(super) fn is_replaced(&self) -> bool {
-        self.is_replaced
+    pub(super) fn is_left_behind(&self) -> bool {
+        self.is_left_behind
     }
 
     pub(super) fn tick(&mut self, context: &mut Context) {
-        if !context.tick.has_lost_controller {
+        if !context.tick.has_lost_controller && !context.tick.lacks_lease {
             *self = Self::default();
             return;
         }
-        self.lost_for += TICK_INTERVAL;
-        if self.may_be_replaced(context) {
+        self.doubted_for += TICK_INTERVAL;
+        self.lost_for = count_while(context.tick.has_lost_controller, self.lost_for);
+        self.is_isolated &= context.tick.has_lost_controller;
+        if self.doubted_for >= DOUBT_TIMEOUT {
             context.query(Kind::Contact, |_| Query::Contact);
         }
     }
 
-    pub(super) fn on_contact(&mut self, context: &mut Context, best: Option<PeerContact>, is_fenced: bool) {
-        if !self.may_be_replaced(context) {
+    pub(super) fn on_contact(
+        &mut self,
+        context: &mut Context,
+        best: Option<PeerContact>,
+        is_fenced: bool,
+        is_left_behind: bool,
+    ) {
+        if self.doubted_for < DOUBT_TIMEOUT {
             return;
         }
+        self.is_left_behind = is_left_behind || is_fenced;
+        // The other brokers' silence matters only once the controller has had the time to replace this one.
+        let timeout = context.config.silence_timeout.unwrap_or(context.tick.session_timeout);
+        let best = best.filter(|_| self.lost_for >= timeout);
         self.unanswered_for = match best {
             Some(PeerContact::Silent | PeerContact::Refused) => self.unanswered_for + Kind::Contact.interval(),
             Some(PeerContact::Responsive) | None => Duration::ZERO,
@@ -52,7 +67,6 @@ impl Isolation {
         let is_silent = best == Some(PeerContact::Silent);
         // Refusals usually mean that the other brokers are stopped, so they are reported late and disconnect no client.
         self.is_isolated = is_silent || self.unanswered_for > context.tick.session_timeout;
-        self.is_replaced = is_fenced;
         if context.config.is_enabled && (is_silent || is_fenced) {
             if !std::mem::replace(&mut self.is_logged, true) {
                 context.log(Event::ProbablyReplaced {
@@ -63,8 +77,7 @@ impl Isolation {
             context.apply_remedy(Action::DisconnectClients);
         }
     }
-
-    fn may_be_replaced(&self, context: &Context) -> bool {
-        self.lost_for >= context.config.silence_timeout.unwrap_or(context.tick.session_timeout)
-    }
 }
+
+/// Longer than a controller failover, so that one causes no queries.
+const DOUBT_TIMEOUT: Duration = Duration::from_millis(2500);

@@ -73,7 +73,11 @@ impl Healer {
                     .on_handover_check(context, &self.replication, &followers, controller);
             }
             Observation::Probes(results) => self.reachability.on_probes(context, &results),
-            Observation::Contact { best, is_fenced } => self.isolation.on_contact(context, best, is_fenced),
+            Observation::Contact {
+                best,
+                is_fenced,
+                is_left_behind,
+            } => self.isolation.on_contact(context, best, is_fenced, is_left_behind),
         }
         self.finish_step()
     }
@@ -84,7 +88,8 @@ impl Healer {
             is_handing_over: self.reachability.is_handing_over(),
             is_demoted: self.reachability.is_demoted(),
             is_isolated: self.isolation.is_isolated(),
-            is_replaced: self.isolation.is_replaced(),
+            is_left_behind: self.isolation.is_left_behind(),
+            has_stalled_disk: self.context.tick.disks.iter().any(|disk| disk.is_stalled),
         }
     }
 
@@ -95,5 +100,14 @@ impl Healer {
             "a broker must not request fencing while self-healing is off"
         );
         self.context.take_actions()
+    }
+}
+
+/// Adds one tick to `elapsed` if the condition holds, and resets it otherwise.
+fn count_while(condition: bool, elapsed: Duration) -> Duration {
+    if condition {
+        elapsed + TICK_INTERVAL
+    } else {
+        Duration::ZERO
     }
 }

@@ -26,6 +26,8 @@ pub(super) struct Reachability {
     next_witness: usize,
     /// No handover starts before this time, so that followers can resume after another fault that explained their stall.
     excused_until: Duration,
+    /// The time at which a handover starts if the fault persists until then.
+    hand_over_at: Option<Duration>,
     has_checked_listener: bool,
 }
 
@@ -52,6 +54,7 @@ impl Reachability {
     }
 
     pub(super) fn advance(&mut self, context: &mut Context, replication: &Replication) {
+        self.confirm_handover(context, replication);
         match (self.phase, replication.unreached_followers()) {
             (Phase::Fenced { until }, _) if context.now >= until => self.phase = Phase::Demoted,
             (Phase::Fenced { .. }, _) | (Phase::Probing | Phase::Demoted, None) => {}
@@ -94,13 +97,12 @@ impl Reachability {
             context.log(Event::FollowerDisksBlocked(followers.clone()));
         }
         match controller.filter(|_| !are_disks_blocked) {
-            None => self.excused_until = context.now + context.stall_timeout(),
-            Some(_) if is_excused => {}
-            Some(Software::Klamm) => {
-                self.phase = Phase::HandingOver;
-                self.witnesses = followers.clone();
-                context.log(Event::HandoverStarted(followers.clone()));
+            None => {
+                self.hand_over_at = None;
+                self.excused_until = context.now + context.stall_timeout();
             }
+            Some(_) if is_excused => {}
+            Some(Software::Klamm) => self.hand_over_at = self.hand_over_at.or(Some(context.now + CONFIRMATION_TIME)),
             // A Kafka controller would fence this broker even if the followers have failed instead.
             Some(Software::Kafka) => self.report(followers, replication),
         }
@@ -116,6 +118,20 @@ impl Reachability {
             Phase::Probing => self.become_reachable(context),
             Phase::Demoted if is_reached => self.become_reachable(context),
             Phase::Reachable | Phase::HandingOver | Phase::Fenced { .. } | Phase::Demoted => {}
+        }
+    }
+
+    /// A response of the controller can be the first sign that a pause of the other nodes has ended, so a handover needs evidence
+    /// that is newer than the response.
+    fn confirm_handover(&mut self, context: &mut Context, replication: &Replication) {
+        let Some(followers) = replication.unreached_followers() else {
+            self.hand_over_at = None;
+            return;
+        };
+        if self.hand_over_at.take_if(|at| *at <= context.now).is_some() {
+            self.phase = Phase::HandingOver;
+            self.witnesses = followers.clone();
+            context.log(Event::HandoverStarted(followers.clone()));
         }
     }
 
@@ -172,4 +188,6 @@ impl Reachability {
 }
 
 const FENCED_PERIOD: Duration = Duration::from_secs(10);
+/// Includes a progress check that starts after the followers have had time to fetch.
+const CONFIRMATION_TIME: Duration = Duration::from_millis(1500);
 const PROBES_MAX: usize = 3;

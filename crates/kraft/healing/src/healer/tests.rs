@@ -1,4 +1,4 @@
-//! Runs the healer of broker 1 in a table of environments. Broker 1 leads one partition, which brokers 2 and 3 follow.
+//! Runs the healer of broker 1 in a table of environments. Broker 1 leads two partitions, which brokers 2 and 3 follow.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -25,6 +25,9 @@ enum Fault {
     Pause,
     LargePacketsLost(usize),
     Fenced,
+    /// Another broker leads one of the two partitions.
+    LeaderMoved,
+    StaleMetadata,
     KafkaController,
     NoController(PeerContact),
 }
@@ -46,24 +49,29 @@ const CASES: &[Case] = &[
     ("leaders that do not move", &[(10, &[DiskHangs, AssignmentsFail]), (10, &[])],
         "4 +suspended, 8 +hung, 10 -hung, 13 -suspended"),
     ("a log that cannot be opened", &[(10, &[DiskHangs, NewPartition])], "4 +suspended, 8 +hung"),
+    ("leaders that move during a hang", &[(1, &[DiskHangs]), (1, &[DiskHangs, LeaderMoved]), (1, &[DiskHangs, Fenced])],
+        "1 close some, 2 close some, 2 close all, 3 close all"),
+    ("a hung metadata disk", &[(4, &[StaleMetadata]), (2, &[StaleMetadata, Fenced]), (1, &[])],
+        "2 +behind, 5 disconnect, 6 -behind"),
     ("a blocked thread", &[(12, &[ThreadBlocked]), (5, &[])], "9 +hung, 12 -hung"),
     ("a short stall", &[(5, &[Stalled(1)]), (10, &[])], ""),
     ("a stalled follower", &[(6, &[Stalled(1)])], "5 remove"),
-    ("stalled followers", &[(7, &[Stalled(2)]), (5, &[])], "5 +handover, 5 +demoted, 7 -handover, 7 -demoted"),
+    ("stalled followers", &[(7, &[Stalled(2)]), (5, &[])], "6 +handover, 6 +demoted, 7 -handover, 7 -demoted"),
     ("the followers' disks hang", &[(30, &[Stalled(2), PeerDisksBlocked]), (4, &[Stalled(2)]), (5, &[])], ""),
     ("a firewall", &[(7, &[Firewall]), (23, &[Firewall, Fenced]), (10, &[])],
-        "5 +handover, 5 +demoted, 17 -handover, 32 -demoted"),
+        "6 +handover, 6 +demoted, 17 -handover, 32 -demoted"),
     ("a firewall under Kafka", &[(20, &[Firewall, KafkaController]), (10, &[])], "5 +demoted, 20 -demoted"),
     ("a stall during a quorum outage", &[(20, &[Stalled(2), NoController(PeerContact::Responsive)]), (6, &[Stalled(2)])],
-        "24 +handover, 24 +demoted"),
+        "25 +handover, 25 +demoted"),
+    ("a pause of the other nodes", &[(6, &[Stalled(2)]), (5, &[])], ""),
     ("a pause", &[(5, &[]), (1, &[Pause]), (5, &[])], ""),
     ("a wrong MTU at one peer", &[(20, &[LargePacketsLost(1)])], ""),
-    ("a wrong MTU", &[(20, &[LargePacketsLost(2)]), (5, &[])], "0 +handover, 0 +demoted, 20 -handover, 20 -demoted"),
+    ("a wrong MTU", &[(20, &[LargePacketsLost(2)]), (5, &[])], "1 +handover, 1 +demoted, 20 -handover, 20 -demoted"),
     ("isolation", &[(6, &[NoController(PeerContact::Silent)]), (5, &[])],
         "2 disconnect, 2 +isolated, 5 disconnect, 6 -isolated"),
     ("stopped peers", &[(20, &[NoController(PeerContact::Refused)])], "11 +isolated"),
     ("a replaced broker", &[(10, &[NoController(PeerContact::Responsive), Fenced]), (5, &[])],
-        "2 disconnect, 2 +replaced, 5 disconnect, 8 disconnect, 10 -replaced"),
+        "2 disconnect, 2 +behind, 5 disconnect, 8 disconnect, 10 -behind"),
 ];
 
 #[test]
@@ -80,7 +88,7 @@ fn faults_are_only_reported_while_healing_is_off() {
         let changes = run(false, periods);
         outputs.extend(changes.split(|c: char| !c.is_alphabetic()).map(str::to_owned));
     }
-    assert_eq!(Vec::from_iter(outputs), ["", "demoted", "isolated", "replaced"]);
+    assert_eq!(Vec::from_iter(outputs), ["", "behind", "demoted", "isolated"]);
 }
 
 fn run(is_enabled: bool, periods: &[(u32, &'static [Fault])]) -> String {
@@ -88,6 +96,7 @@ fn run(is_enabled: bool, periods: &[(u32, &'static [Fault])]) -> String {
         is_enabled,
         silence_timeout: is_enabled.then_some(Duration::from_millis(2500)),
         stall_timeout: is_enabled.then_some(Duration::from_secs(5)),
+        disconnect_grace: None,
         fetch_period: Duration::from_secs(2),
     });
     let mut world = Environment::default();
@@ -109,6 +118,9 @@ fn run(is_enabled: bool, periods: &[(u32, &'static [Fault])]) -> String {
                 Action::RemoveStalled(..) | Action::RemoveExcluded(_) => changes.push(format!("{second} remove")),
                 Action::Exclude(_) => changes.push(format!("{second} exclude")),
                 Action::DisconnectClients => changes.push(format!("{second} disconnect")),
+                Action::DisconnectBlocked { includes_all } => {
+                    changes.push(format!("{second} close {}", if includes_all { "all" } else { "some" }))
+                }
                 Action::Log(_) => {}
             }
         }
@@ -119,6 +131,7 @@ fn run(is_enabled: bool, periods: &[(u32, &'static [Fault])]) -> String {
         }
         before = after;
     }
+    changes.dedup();
     changes.join(", ")
 }
 
@@ -150,7 +163,7 @@ impl Environment {
             ("handover", health.is_handing_over),
             ("demoted", health.is_demoted),
             ("isolated", health.is_isolated),
-            ("replaced", health.is_replaced),
+            ("behind", health.is_left_behind),
         ]
     }
 
@@ -160,6 +173,7 @@ impl Environment {
             is_active: !self.has(Fenced),
             peers: for_peers(true),
             has_lost_controller: self.contact().is_some(),
+            lacks_lease: self.has(StaleMetadata),
             session_timeout: Duration::from_secs(9),
             disks: vec![DiskSample {
                 hung_for: self.hung_for,
@@ -172,7 +186,11 @@ impl Environment {
                 was_late: false,
                 round_trip: Duration::ZERO,
             }),
-            leaderships: usize::from(!self.has(Fenced)),
+            leaderships: if self.has(Fenced) {
+                0
+            } else {
+                2 - usize::from(self.has(LeaderMoved))
+            },
             unsettled_partitions: self.count(Stalled).min(1),
         }
     }
@@ -212,6 +230,7 @@ impl Environment {
             Query::Contact => Observation::Contact {
                 best: self.contact(),
                 is_fenced: self.has(Fenced),
+                is_left_behind: self.has(StaleMetadata),
             },
         }
     }

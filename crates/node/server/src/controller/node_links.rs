@@ -72,8 +72,8 @@ impl NodeLinks {
         }
     }
 
-    /// Records that a connection closed, and notifies the controller if the peer may have failed.
-    pub(crate) fn record_close(&self, client: &Client, is_by_peer: bool) {
+    /// Records that a connection closed, and notifies the controller if the peer may have failed. Returns such a peer.
+    pub(crate) fn record_close(&self, client: &Client, is_by_peer: bool) -> Option<NodeId> {
         let mut nodes = self.nodes.lock();
         let disconnected =
             remove_connection(&mut nodes, client).filter(|node| indicates_failure(*node, self.own_id, is_by_peer));
@@ -82,6 +82,7 @@ impl NodeLinks {
             self.controller
                 .report_connectivity(ConnectivityChange { node, connectivity });
         }
+        disconnected
     }
 }
 

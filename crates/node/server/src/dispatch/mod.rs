@@ -219,7 +219,7 @@ impl Apis {
         Client {
             connection: client.connection,
             software: client.software,
-            is_klamm: client.is_klamm,
+            traits: client.traits,
             expected_retries: client.expected_retries,
             entry: client.entry,
             ..Client::with_principal(client.listener, client.peer, principal, self.authorization())
@@ -264,7 +264,11 @@ impl Apis {
     pub(crate) fn on_connection_closed(&self, client: &Client, is_by_peer: bool) {
         match self {
             Self::Broker(broker) => broker.resources.close_share_sessions(client.connection),
-            Self::Controller(node) => node.links.record_close(client, is_by_peer),
+            Self::Controller(node) => {
+                if let Some(peer) = node.links.record_close(client, is_by_peer) {
+                    node.quorum.report_disconnect(peer);
+                }
+            }
         }
     }
 

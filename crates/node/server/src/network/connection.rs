@@ -202,6 +202,7 @@ impl Connection {
         tokio::select! {
             biased;
             reservation = self.memory.reserve_response(bytes) => Ok(reservation),
+            () = self.stream.closed() => Err(CloseReason::ByPeer),
             reason = deadlines.closing.as_mut() => Err(reason),
         }
     }
@@ -424,7 +425,10 @@ impl Connection {
             return Err(CloseReason::Evicted);
         }
         let frame = self.received.frame(range.clone());
-        self.phases.begin(peek_api_key(frame));
+        let api = peek_api_key(frame);
+        self.phases.begin(api);
+        self.client.traits.record_request(api);
+        self.stream.set_retry_safe(self.client.traits.is_retry_safe());
         if self.apis.is_batchable(frame) && !self.apis.has_produce_quota(&self.client, frame) {
             let apis = &self.apis;
             let mut ranges = self.received.take_frames_while(|frame| apis.is_batchable(frame));

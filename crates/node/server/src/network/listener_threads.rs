@@ -81,8 +81,8 @@ impl ListenerThreads {
         self.replacer.lock().check(is_disk_hung)
     }
 
-    pub(super) fn disconnect_blocked(&self) {
-        self.replacer.lock().disconnect_blocked();
+    pub(super) fn disconnect_blocked(&self, includes_all: bool) {
+        self.replacer.lock().disconnect_blocked(includes_all);
     }
 
     /// Applies changed thread settings. Established connections stay on their threads.

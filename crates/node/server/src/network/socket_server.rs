@@ -178,9 +178,10 @@ impl SocketServer {
         self.threads.replace_blocked(is_disk_hung)
     }
 
-    /// Disconnects the clients of the blocked network threads, so that they look for new leaders.
-    pub fn disconnect_blocked_threads(&self) {
-        self.threads.disconnect_blocked();
+    /// Disconnects the clients of the blocked network threads, so that they look for new leaders. Unless `includes_all` is set,
+    /// it spares the clients that could lose or duplicate records.
+    pub fn disconnect_blocked_threads(&self, includes_all: bool) {
+        self.threads.disconnect_blocked(includes_all);
     }
 
     /// Applies the configs that can change at runtime.

@@ -1,7 +1,7 @@
 //! The peer of a connection: its address, principal and permissions.
 
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use klamm_authorizer::java_host_address;
@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 
 use super::connected_clients::ConnectionEntry;
 use super::expected_retries::ExpectedRetries;
+use super::peer_traits::PeerTraits;
 use crate::audit::Requester;
 use crate::authorization::{Access, Authorization, Principal};
 
@@ -27,8 +28,7 @@ pub(crate) struct Client {
     /// The software that the client named in ApiVersions. `None` unless client telemetry, which selects clients by their
     /// software, is enabled. The value is dropped when the connection closes.
     pub(crate) software: Option<Arc<OnceLock<ClientSoftware>>>,
-    /// Whether the peer named Klamm as its software. Other nodes may pause for garbage collection.
-    pub(crate) is_klamm: Arc<AtomicBool>,
+    pub(crate) traits: Arc<PeerTraits>,
     pub(crate) expected_retries: Arc<Mutex<ExpectedRetries>>,
 }
 
@@ -52,11 +52,11 @@ impl ConnectionId {
 
 impl Client {
     pub(crate) fn record_software_name(&self, name: &str) {
-        self.is_klamm.fetch_or(name == "klamm", Ordering::Relaxed);
+        self.traits.is_klamm.fetch_or(name == "klamm", Ordering::Relaxed);
     }
 
     pub(crate) fn runs_klamm(&self) -> bool {
-        self.is_klamm.load(Ordering::Relaxed)
+        self.traits.is_klamm.load(Ordering::Relaxed)
     }
 
     /// Creates an anonymous client.
@@ -80,7 +80,7 @@ impl Client {
             host: host.into(),
             principal: Arc::new(principal),
             software: None,
-            is_klamm: Arc::default(),
+            traits: Arc::default(),
             expected_retries: Arc::default(),
             entry: None,
         }

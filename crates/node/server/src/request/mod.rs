@@ -14,6 +14,7 @@ mod frame;
 mod gate;
 mod handler_outcome;
 mod listing;
+mod peer_traits;
 mod request_log;
 mod response_buffer;
 mod response_errors;

@@ -19,7 +19,7 @@ use crate::authorization::Operation;
 use crate::broker::Broker;
 use crate::error_code::Failure;
 use crate::internal_topics::AUDIT_TOPIC;
-use crate::request::{IncomingRequest, RequestError, keep_last_records};
+use crate::request::{Client, IncomingRequest, RequestError, keep_last_records};
 use crate::session::{Session, Topic};
 
 /// Parses a request, adds its partitions to the group and their records to `records`, and applies the checks that do
@@ -51,7 +51,7 @@ pub(super) fn add_request<'a>(
                 Some(code) => Err(Failure::bare(code)),
                 None => locate(&session, authorized, partition.index),
             };
-            let lookup = lookup.and_then(|replica| check_records(call.version, bytes).map(|()| replica));
+            let lookup = lookup.and_then(|replica| check_records(call.client, call.version, bytes).map(|()| replica));
             group
                 .appends
                 .push_back(PartitionAppend::new(partition.index, parsed.acks, lookup));
@@ -100,10 +100,11 @@ pub(super) fn find_partition(
     locate(session, authorize_topic(session, &topic.name, topic.id), partition)
 }
 
-/// Checks that the records are valid for this request version.
-pub(super) fn check_records(version: i16, records: &[u8]) -> Result<(), Failure> {
-    let checked = check_produce(version, records);
-    checked.map(drop).map_err(|e| map_validation_error(&e, records))
+/// Checks that the records are valid for this request version, and records whether the client is idempotent.
+pub(super) fn check_records(client: &Client, version: i16, records: &[u8]) -> Result<(), Failure> {
+    let batch = check_produce(version, records).map_err(|e| map_validation_error(&e, records))?;
+    client.traits.record_batch(batch.producer_id().0 >= 0);
+    Ok(())
 }
 
 /// The remaining bytes of a request, from which records are split off to be modified in place.
