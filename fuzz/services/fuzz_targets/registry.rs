@@ -5,11 +5,11 @@
 
 #![no_main]
 
-use klamm_registry::{HttpRequest, Record, Request, State, Unrestricted, decide};
+use klamm_registry::{HttpRequest, Record, Request, RegistryState, Unrestricted, decide};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|data: &[u8]| {
-    let mut state = State::default();
+    let mut state = RegistryState::default();
     let mut offset = 0;
     let mut has_foreign_records = false;
     for line in data.split(|byte| *byte == b'\n') {
@@ -34,7 +34,7 @@ fuzz_target!(|data: &[u8]| {
 });
 
 /// Returns the records that a request appends.
-fn send_request(state: &State, parts: &[&[u8]]) -> Vec<Record> {
+fn send_request(state: &RegistryState, parts: &[&[u8]]) -> Vec<Record> {
     let text = |index: usize| std::str::from_utf8(parts.get(index)?).ok();
     let http = HttpRequest {
         method: text(0).unwrap_or_default(),

@@ -18,14 +18,14 @@ pub(crate) struct Survey<T> {
     /// The minimum time for which a result is reused.
     reuse_min: Duration,
     query: Box<Query<T>>,
-    state: Mutex<State<T>>,
+    state: Mutex<SurveyState<T>>,
     done: Notify,
 }
 
 /// The function that performs one run of a survey. It receives the result of the previous run.
 type Query<T> = dyn Fn(Option<Arc<T>>) -> BoxFuture<'static, T> + Send + Sync;
 
-struct State<T> {
+struct SurveyState<T> {
     result: Option<Arc<T>>,
     started_at: Monotonic,
     run_time: Duration,
@@ -54,7 +54,7 @@ impl<T: Send + Sync + 'static> Survey<T> {
             io: io.clone(),
             reuse_min,
             query: Box::new(move |previous| Box::pin(query(previous))),
-            state: Mutex::new(State {
+            state: Mutex::new(SurveyState {
                 result: None,
                 started_at: Monotonic::default(),
                 run_time: Duration::ZERO,

@@ -35,11 +35,11 @@ impl fmt::Display for Closed {
 impl std::error::Error for Closed {}
 
 struct Shared<T> {
-    state: RwLock<State<T>>,
+    state: RwLock<ChannelState<T>>,
     changed: Notify,
 }
 
-struct State<T> {
+struct ChannelState<T> {
     value: T,
     version: u64,
     is_closed: bool,
@@ -54,7 +54,7 @@ pub fn channel<T>(value: T) -> (Sender<T>, Receiver<T>) {
 
 impl<T> Sender<T> {
     pub fn new(value: T) -> Self {
-        let state = State {
+        let state = ChannelState {
             value,
             version: 0,
             is_closed: false,

@@ -27,11 +27,11 @@ pub struct LoadingStatus {
 pub(crate) struct LoadProgress {
     clock: Arc<dyn Clock>,
     watch: Arc<watch::Sender<LoadingStatus>>,
-    state: Mutex<State>,
+    state: Mutex<ProgressState>,
 }
 
 #[derive(Debug)]
-struct State {
+struct ProgressState {
     loading: LoadingStatus,
     directories: BTreeMap<PathBuf, LoadingStatus>,
     /// The remaining segments of each log that is being recovered. There is at most one entry per disk thread.
@@ -85,7 +85,7 @@ impl LoadProgress {
         Self {
             clock,
             watch,
-            state: Mutex::new(State {
+            state: Mutex::new(ProgressState {
                 loading,
                 directories: by_directory,
                 recovering: BTreeMap::new(),
@@ -148,7 +148,7 @@ impl LoadProgress {
     }
 }
 
-impl State {
+impl ProgressState {
     /// Returns whether the next progress message is due.
     fn is_message_due(&self, now: Monotonic) -> bool {
         now.since(self.logged_at) >= MESSAGE_INTERVAL

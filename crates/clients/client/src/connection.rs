@@ -33,7 +33,7 @@ struct Shared {
     config: ConnectionConfig,
     outgoing: mpsc::Sender<OutgoingRequest>,
     correlation: AtomicI32,
-    state: Arc<State>,
+    state: Arc<ConnectionState>,
     versions: Versions,
     features: Features,
 }
@@ -45,7 +45,7 @@ type Features = BTreeMap<String, i16>;
 
 /// The connection state shared with the reader and writer tasks.
 #[derive(Debug, Default)]
-struct State {
+struct ConnectionState {
     is_closed: AtomicBool,
     closed: Notify,
     /// The error with which the connection was rejected or abandoned. A rejection can arrive after the connection is open,
@@ -235,7 +235,7 @@ impl Shared {
         let (read, write) = stream.into_split();
         let (outgoing, requests) = mpsc::channel(config.in_flight_max.max(1));
         let (pending, in_flight) = mpsc::channel(config.in_flight_max.max(1));
-        let state = Arc::new(State::default());
+        let state = Arc::new(ConnectionState::default());
         let authenticator = Authenticator::new(io, &config, host);
         io.tasks.spawn(
             TaskKind::Client,
@@ -379,7 +379,7 @@ impl Shared {
     }
 }
 
-impl State {
+impl ConnectionState {
     fn close(&self) {
         self.is_closed.store(true, Ordering::Release);
         self.closed.notify_waiters();
@@ -390,7 +390,7 @@ impl State {
 
 /// A guard that closes the connection when its task exits or is dropped, for example when the task's network thread is
 /// removed.
-struct CloseOnDrop(Arc<State>);
+struct CloseOnDrop(Arc<ConnectionState>);
 
 impl Drop for CloseOnDrop {
     fn drop(&mut self) {
@@ -493,7 +493,7 @@ struct FrameReader {
     retained_bytes_max: usize,
     /// Whether the length of the first frame is still to be read.
     is_first_frame: bool,
-    state: Arc<State>,
+    state: Arc<ConnectionState>,
     endpoint: String,
 }
 

@@ -11,7 +11,7 @@ use parking_lot::{Condvar, Mutex};
 pub(super) struct LineQueue {
     bytes_max: usize,
     clock: SystemClock,
-    state: Mutex<State>,
+    state: Mutex<QueueState>,
     added: Condvar,
     written: Condvar,
 }
@@ -24,7 +24,7 @@ pub(super) struct Chunk {
 }
 
 #[derive(Default)]
-struct State {
+struct QueueState {
     chunks: Vec<Chunk>,
     /// The size of the unwritten lines, including those that the writer has taken.
     waiting_bytes: usize,

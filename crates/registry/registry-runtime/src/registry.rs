@@ -6,7 +6,7 @@ use std::{fmt, io};
 use klamm_io::{Io, NetworkThreads, TaskKind};
 use klamm_lifecycle::BrokerChannels;
 use klamm_quorum::MetadataCache;
-use klamm_registry::{Access, Request, Response, State};
+use klamm_registry::{Access, RegistryState, Request, Response};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
@@ -91,7 +91,7 @@ impl Registry {
 
     /// Calls `read`, which must be quick, or returns `None` if the state is not loaded. The absence of a schema is
     /// meaningful only after [`Self::barrier`].
-    pub fn read<T>(&self, read: impl FnOnce(&State) -> T) -> Option<T> {
+    pub fn read<T>(&self, read: impl FnOnce(&RegistryState) -> T) -> Option<T> {
         let store = &self.0.service.get()?.store;
         store.read(|replay| (replay.tail.load_count > 0).then(|| read(&replay.state)))
     }

@@ -6,12 +6,12 @@ use std::time::Duration;
 use klamm_io::{Clock, Monotonic};
 use klamm_records::registry::Stamp;
 use klamm_records::{Batch, DecompressionLimits, RecordError};
-use klamm_registry::{Record, State};
+use klamm_registry::{Record, RegistryState};
 use klamm_types::{LeaderEpoch, ProducerId, Sequence, Uuid};
 
 /// The result of reading the topic from its start.
 pub(crate) struct Replay {
-    pub(crate) state: State,
+    pub(crate) state: RegistryState,
     pub(crate) tail: Tail,
     /// Whether a record had a value. Otherwise the deletion of the topic loses no data.
     pub(crate) has_values: bool,
@@ -71,7 +71,7 @@ impl Tail {
 impl Replay {
     pub(crate) fn new(topic_id: Option<Uuid>, writer: u64) -> Self {
         Self {
-            state: State::default(),
+            state: RegistryState::default(),
             tail: Tail {
                 topic_id,
                 load_count: 0,

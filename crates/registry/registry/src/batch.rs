@@ -8,15 +8,15 @@ use crate::error::{ApiError, ApiResult, code};
 use crate::record::{
     Key, RECORD_BYTES_MAX, Record, ReservedId, SchemaValue, encode_context, encode_json, encode_scoped,
 };
-use crate::state::{Entry, State};
+use crate::state::{Entry, RegistryState};
 
 pub(crate) struct Batch<'a> {
-    state: &'a State,
+    state: &'a RegistryState,
     pub(crate) records: Vec<Record>,
 }
 
 impl<'a> Batch<'a> {
-    pub(crate) fn new(state: &'a State) -> Self {
+    pub(crate) fn new(state: &'a RegistryState) -> Self {
         Self {
             state,
             records: Vec::new(),
@@ -94,7 +94,7 @@ impl<'a> Batch<'a> {
     }
 }
 
-impl State {
+impl RegistryState {
     /// Returns the records that keep compaction from changing the state after another registry's writes, such as the
     /// marker of an ID that it deleted. Every write starts with them.
     pub fn due_records(&self) -> Vec<Record> {

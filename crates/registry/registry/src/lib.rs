@@ -1,11 +1,11 @@
 //! The state, records and rules of the schema registry.
 //!
-//! [`State`] is the result of replaying the `_schemas` topic. [`Request::parse`] and [`decide`] turn an HTTP request into a
+//! [`RegistryState`] is the result of replaying the `_schemas` topic. [`Request::parse`] and [`decide`] turn an HTTP request into a
 //! response and the records to append. They never change the state, so every node derives it from the log alone.
 //!
 //! The crate maintains two invariants:
 //! - An ID never means two schemas. A marker record outlives each permanently deleted ID.
-//! - Compaction does not change the state, once [`State::due_records`] are appended.
+//! - Compaction does not change the state, once [`RegistryState::due_records`] are appended.
 
 mod access;
 mod api;
@@ -29,5 +29,5 @@ pub use request::{HttpRequest, REQUEST_BYTES_MAX, Request};
 pub use response::Response;
 pub use settings::{Config, Mode};
 pub use source::SchemaSource;
-pub use state::{Restoration, State, Statistics};
+pub use state::{RegistryState, Restoration, Statistics};
 pub use subject::{qualify_subject, split_subject};

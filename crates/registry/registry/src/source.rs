@@ -9,7 +9,7 @@ use klamm_schema::{Guid, ResolvedReference, Schema, Strictness};
 use crate::access::{Access, is_visible};
 use crate::content::{Content, Reference};
 use crate::error::{ApiError, ApiResult};
-use crate::state::{Entry, State};
+use crate::state::{Entry, RegistryState};
 use crate::subject::{context_of, qualify_subject};
 
 /// A schema's text with the texts of its direct and indirect references.
@@ -21,13 +21,13 @@ pub struct SchemaSource {
 }
 
 impl SchemaSource {
-    pub(crate) fn of(state: &State, entry: Entry<'_>, access: &dyn Access) -> ApiResult<Self> {
+    pub(crate) fn of(state: &RegistryState, entry: Entry<'_>, access: &dyn Access) -> ApiResult<Self> {
         Self::collect(state, entry.subject, &entry.content, access)
     }
 
     /// Follows the references depth first. The first reference with a name defines it, which also ends cycles.
     pub(crate) fn collect(
-        state: &State,
+        state: &RegistryState,
         subject: &str,
         content: &Arc<Content>,
         access: &dyn Access,
@@ -95,7 +95,7 @@ impl SchemaSource {
 
 /// Finds the live or soft-deleted version that a schema of the subject `referrer` references.
 pub(crate) fn resolve_reference<'a>(
-    state: &'a State,
+    state: &'a RegistryState,
     referrer: &str,
     reference: &Reference,
     access: &dyn Access,

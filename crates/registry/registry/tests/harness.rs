@@ -1,11 +1,13 @@
 //! A registry whose log is a vector.
 
-use klamm_registry::{Access, HttpRequest, Record, RecordProblem, Request, Response, State, Unrestricted, decide};
+use klamm_registry::{
+    Access, HttpRequest, Record, RecordProblem, RegistryState, Request, Response, Unrestricted, decide,
+};
 use serde_json::{Value, json};
 
 #[derive(Default)]
 pub(crate) struct Registry {
-    pub(crate) state: State,
+    pub(crate) state: RegistryState,
     /// The records by offset. Compaction leaves `None`.
     pub(crate) log: Vec<Option<Record>>,
     pub(crate) problems: Vec<RecordProblem>,

@@ -23,7 +23,7 @@ pub struct TokenSource(Arc<Supplier>);
 #[derive(Debug)]
 enum Supplier {
     Refreshed {
-        state: watch::Receiver<State>,
+        state: watch::Receiver<TokenState>,
         /// Dropping this sender stops the refresh task.
         _stop: oneshot::Sender<()>,
     },
@@ -40,7 +40,7 @@ pub struct Token {
 }
 
 #[derive(Debug)]
-enum State {
+enum TokenState {
     Fetching,
     Ready(Token),
     Failed(OAuthError),
@@ -130,7 +130,7 @@ impl TokenSource {
             extensions,
             window: RefreshWindow::load(settings)?,
         };
-        let (sender, state) = watch::channel(State::Fetching);
+        let (sender, state) = watch::channel(TokenState::Fetching);
         let (stop, stopped) = oneshot::channel();
         io.tasks.spawn(TaskKind::OAuth, async move {
             tokio::select! {
@@ -157,17 +157,17 @@ impl TokenSource {
             Supplier::Unconfigured(error) => return Err(error.clone()),
         };
         // If the refresh task has exited, use the last state that it published.
-        let _ = state.wait_for(|state| !matches!(state, State::Fetching)).await;
+        let _ = state.wait_for(|state| !matches!(state, TokenState::Fetching)).await;
         match &*state.borrow() {
-            State::Ready(token) => Ok(token.clone()),
-            State::Failed(error) => Err(error.clone()),
-            State::Fetching => Err(OAuthError::new("the process is stopping")),
+            TokenState::Ready(token) => Ok(token.clone()),
+            TokenState::Failed(error) => Err(error.clone()),
+            TokenState::Fetching => Err(OAuthError::new("the process is stopping")),
         }
     }
 }
 
 impl TokenFetcher {
-    async fn run(self, state: watch::Sender<State>) {
+    async fn run(self, state: watch::Sender<TokenState>) {
         loop {
             let fetched = self.fetch().await;
             let now_ms = self.io.clock.wall().0;
@@ -177,14 +177,14 @@ impl TokenFetcher {
                         self.window
                             .refresh_delay(now_ms, issued_at_ms, token.expires_at_ms, self.io.random.as_ref());
                     tracing::debug!(target: LOGGER, refresh_in = ?delay, "obtained a token");
-                    state.send_replace(State::Ready(token));
+                    state.send_replace(TokenState::Ready(token));
                     delay
                 }
                 Err(error) => {
                     tracing::warn!(target: LOGGER, %error, "cannot obtain a token from the identity provider; retrying");
-                    let is_valid = matches!(&*state.borrow(), State::Ready(token) if token.expires_at_ms > now_ms);
+                    let is_valid = matches!(&*state.borrow(), TokenState::Ready(token) if token.expires_at_ms > now_ms);
                     if !is_valid {
-                        state.send_replace(State::Failed(error));
+                        state.send_replace(TokenState::Failed(error));
                     }
                     RETRY_BACKOFF
                 }

@@ -31,10 +31,10 @@ pub struct ClientSasl {
 
 /// The client side of one SASL exchange.
 #[derive(Debug)]
-pub struct ClientExchange(State);
+pub struct ClientExchange(ClientState);
 
 #[derive(Debug)]
-enum State {
+enum ClientState {
     Plain,
     Scram(Box<ScramClient>),
     Bearer(BearerClient),
@@ -115,7 +115,7 @@ impl ClientSasl {
         Ok(match self.mechanism {
             Mechanism::Plain => {
                 let token = plain::token(&self.username, &self.password);
-                (ClientExchange(State::Plain), token)
+                (ClientExchange(ClientState::Plain), token)
             }
             Mechanism::Scram(mechanism) => {
                 let (client, token) = ScramClient::start(
@@ -125,11 +125,11 @@ impl ClientSasl {
                     self.is_token_auth,
                     nonce,
                 );
-                (ClientExchange(State::Scram(Box::new(client))), token)
+                (ClientExchange(ClientState::Scram(Box::new(client))), token)
             }
             Mechanism::OAuthBearer => {
                 let token = oauthbearer::message(&self.password, &self.options);
-                (ClientExchange(State::Bearer(BearerClient::default())), token)
+                (ClientExchange(ClientState::Bearer(BearerClient::default())), token)
             }
             Mechanism::Gssapi => {
                 let login = self
@@ -137,7 +137,7 @@ impl ClientSasl {
                     .as_ref()
                     .expect("GSSAPI settings have a Kerberos identity");
                 let (client, token) = KerberosClient::start(context(login))?;
-                (ClientExchange(State::Kerberos(Box::new(client))), token)
+                (ClientExchange(ClientState::Kerberos(Box::new(client))), token)
             }
         })
     }
@@ -148,10 +148,10 @@ impl ClientExchange {
     /// server cannot be trusted.
     pub fn evaluate(&mut self, challenge: &[u8]) -> Result<Option<Vec<u8>>, String> {
         match &mut self.0 {
-            State::Plain => Ok(None),
-            State::Scram(client) => client.evaluate(challenge),
-            State::Bearer(client) => client.evaluate(challenge),
-            State::Kerberos(client) => client.evaluate(challenge).map_err(|error| error.reason),
+            ClientState::Plain => Ok(None),
+            ClientState::Scram(client) => client.evaluate(challenge),
+            ClientState::Bearer(client) => client.evaluate(challenge),
+            ClientState::Kerberos(client) => client.evaluate(challenge).map_err(|error| error.reason),
         }
     }
 }

@@ -14,10 +14,10 @@ use crate::scram::{ScramCredential, ScramMechanism, ScramServer};
 /// The server side of one SASL exchange. The exchange accepts only as many tokens as the mechanism defines, and rejects all
 /// tokens after a failure.
 #[derive(Debug)]
-pub struct ServerExchange(State);
+pub struct ServerExchange(ExchangeState);
 
 #[derive(Debug)]
-enum State {
+enum ExchangeState {
     Plain,
     Scram(ScramServer),
     Bearer(BearerServer),
@@ -50,17 +50,17 @@ impl ServerExchange {
     /// Starts an exchange. `nonce` is a single-use value for SCRAM: see [`crate::nonce`].
     pub fn new(mechanism: Mechanism, nonce: String) -> Self {
         Self(match mechanism {
-            Mechanism::Plain => State::Plain,
-            Mechanism::Scram(mechanism) => State::Scram(ScramServer::new(mechanism, nonce)),
-            Mechanism::OAuthBearer => State::Bearer(BearerServer::default()),
-            Mechanism::Gssapi => State::Kerberos(None),
+            Mechanism::Plain => ExchangeState::Plain,
+            Mechanism::Scram(mechanism) => ExchangeState::Scram(ScramServer::new(mechanism, nonce)),
+            Mechanism::OAuthBearer => ExchangeState::Bearer(BearerServer::default()),
+            Mechanism::Gssapi => ExchangeState::Kerberos(None),
         })
     }
 
     /// Accepts the final SCRAM message of librdkafka before 2.6.1, which repeats the client's nonce, as Kafka 3.9 does. The
     /// message must still contain the server's whole nonce, so it cannot be replayed.
     pub fn allow_repeated_nonce(&mut self) {
-        if let State::Scram(server) = &mut self.0 {
+        if let ExchangeState::Scram(server) = &mut self.0 {
             server.allows_repeated_nonce = true;
         }
     }
@@ -75,20 +75,22 @@ impl ServerExchange {
         delegated: impl FnOnce(ScramMechanism, &str) -> Option<DelegationTokenCredential>,
     ) -> Result<Step, ExchangeError> {
         match &mut self.0 {
-            State::Plain => plain::check(token, users).map(|user| Step::Done {
+            ExchangeState::Plain => plain::check(token, users).map(|user| Step::Done {
                 token: Vec::new(),
                 user,
             }),
-            State::Scram(server) => server.evaluate(token, scram, delegated),
-            State::Bearer(_) | State::Kerberos(_) => Err(ExchangeError::Undisclosed(OTHER_MECHANISM.to_owned())),
+            ExchangeState::Scram(server) => server.evaluate(token, scram, delegated),
+            ExchangeState::Bearer(_) | ExchangeState::Kerberos(_) => {
+                Err(ExchangeError::Undisclosed(OTHER_MECHANISM.to_owned()))
+            }
         }
     }
 
     /// Returns the expiry time of the client's delegation token, or `None` if it uses none.
     pub fn token_expires_at_ms(&self) -> Option<i64> {
         match &self.0 {
-            State::Scram(server) => server.token_expires_at_ms(),
-            State::Plain | State::Bearer(_) | State::Kerberos(_) => None,
+            ExchangeState::Scram(server) => server.token_expires_at_ms(),
+            ExchangeState::Plain | ExchangeState::Bearer(_) | ExchangeState::Kerberos(_) => None,
         }
     }
 
@@ -99,8 +101,8 @@ impl ServerExchange {
         validate: impl FnOnce(&str) -> Result<BearerToken, BearerRejection>,
     ) -> Result<BearerStep, ExchangeError> {
         match &mut self.0 {
-            State::Bearer(server) => server.evaluate(message, validate),
-            State::Plain | State::Scram(_) | State::Kerberos(_) => {
+            ExchangeState::Bearer(server) => server.evaluate(message, validate),
+            ExchangeState::Plain | ExchangeState::Scram(_) | ExchangeState::Kerberos(_) => {
                 Err(ExchangeError::Undisclosed(OTHER_MECHANISM.to_owned()))
             }
         }
@@ -113,10 +115,10 @@ impl ServerExchange {
         context: impl FnOnce() -> Box<dyn SecurityContext>,
     ) -> Result<KerberosStep, ContextError> {
         match &mut self.0 {
-            State::Kerberos(server) => server
+            ExchangeState::Kerberos(server) => server
                 .get_or_insert_with(|| KerberosServer::new(context()))
                 .evaluate(token),
-            State::Plain | State::Scram(_) | State::Bearer(_) => Err(ContextError {
+            ExchangeState::Plain | ExchangeState::Scram(_) | ExchangeState::Bearer(_) => Err(ContextError {
                 reason: OTHER_MECHANISM.to_owned(),
                 is_transient: false,
             }),

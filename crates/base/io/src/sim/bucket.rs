@@ -20,7 +20,7 @@ use crate::{Clock, Random, time};
 pub struct SimBucket {
     random: SimRandom,
     trace: Trace,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<BucketState>>,
 }
 
 /// The faults of a bucket. A field that ends in `_one_in` is the inverse of a probability per request, or 0 for never.
@@ -40,7 +40,7 @@ pub struct BucketBehavior {
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct BucketState {
     objects: BTreeMap<String, (Bytes, Timestamp)>,
     behavior: BucketBehavior,
     requests: u64,

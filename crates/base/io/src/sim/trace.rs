@@ -6,10 +6,10 @@ use parking_lot::Mutex;
 
 /// A running hash over every operation on disks and network.
 #[derive(Clone, Debug, Default)]
-pub struct Trace(Arc<Mutex<State>>);
+pub struct Trace(Arc<Mutex<TraceState>>);
 
 #[derive(Debug, Default)]
-struct State {
+struct TraceState {
     hash: u64,
     events: u64,
 }

@@ -253,12 +253,12 @@ struct Scope {
     cancelled: AtomicBool,
     /// Notified when the scope is cancelled and when a task ends.
     wake: Notify,
-    state: Mutex<State>,
+    state: Mutex<ScopeState>,
     failure: Arc<Failure>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct ScopeState {
     next_id: u64,
     /// The running tasks. The map is ordered, so that a shutdown aborts them in a deterministic order.
     running: BTreeMap<u64, (TaskKind, Option<AbortHandle>)>,

@@ -20,7 +20,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 
 #[derive(Default)]
 pub(super) struct Session {
-    state: Mutex<State>,
+    state: Mutex<SessionState>,
     joined: Notify,
     /// The wall clock time up to which the waiting partitions are known to be unchanged.
     pub(super) confirmed_at_ms: Arc<AtomicI64>,
@@ -37,7 +37,7 @@ pub(super) struct Fetched {
 type Key = (Uuid, PartitionId);
 
 #[derive(Default)]
-struct State {
+struct SessionState {
     positions: FetcherSession,
     waiters: BTreeMap<Key, Waiter>,
     /// The topics that have been in the session. Fetch versions before 13 use their names.
@@ -140,7 +140,7 @@ impl Session {
     }
 }
 
-impl State {
+impl SessionState {
     fn join(&mut self, topic: &TopicName, key: Key, waiter: Waiter) -> Result<(), ClientError> {
         if let Some(error) = &self.error {
             return Err(error.clone());

@@ -38,7 +38,7 @@ pub(crate) struct MetadataLog {
     fetch_channels: BrokerChannels,
     settings: MetadataTopicSettings,
     snapshot_path: PathBuf,
-    state: RwLock<State>,
+    state: RwLock<MetadataLogState>,
     /// Signals each change of the state.
     changes: watch::Sender<()>,
     unready: Gauge,
@@ -48,7 +48,7 @@ pub(crate) struct MetadataLog {
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct MetadataLogState {
     catalog: Catalog,
     /// The ID of the topic to which the positions refer.
     topic_id: Uuid,
@@ -284,7 +284,7 @@ impl MetadataLog {
         self.state.read().partitions[index]
     }
 
-    fn change(&self, change: impl FnOnce(&mut State)) {
+    fn change(&self, change: impl FnOnce(&mut MetadataLogState)) {
         let mut state = self.state.write();
         change(&mut state);
         self.unready

@@ -11,7 +11,7 @@ use klamm_remote_metadata::{Snapshot, TOPIC};
 use klamm_types::{ErrorCode, NodeId, Uuid};
 
 use super::replay::Replay;
-use super::{MetadataLog, Progress, REQUEST_TIMEOUT_MS, State};
+use super::{MetadataLog, MetadataLogState, Progress, REQUEST_TIMEOUT_MS};
 
 /// Runs until `tasks` is cancelled. Unlike Kafka, the broker keeps running while the topic cannot be created or read.
 pub(crate) async fn run(log: Arc<MetadataLog>, tasks: Tasks) {
@@ -117,7 +117,7 @@ async fn start_topic(log: &Arc<MetadataLog>, topic_id: Uuid, is_first: bool) {
     });
 }
 
-fn load_snapshot(state: &mut State, mut snapshot: Snapshot, image: &MetadataImage) {
+fn load_snapshot(state: &mut MetadataLogState, mut snapshot: Snapshot, image: &MetadataImage) {
     if snapshot.topic_id == state.topic_id && snapshot.positions.len() == state.partitions.len() {
         state.partitions = snapshot.positions.into_iter().map(Progress::at).collect();
         state.deleted_topics = snapshot.deleted_topics;

@@ -27,7 +27,7 @@ pub(super) struct Cache<K, V> {
 
 #[derive(Debug)]
 struct Entry<V> {
-    state: State<V>,
+    state: EntryState<V>,
     bytes: usize,
     demand: Demand,
     used_at: Monotonic,
@@ -40,7 +40,7 @@ struct Entry<V> {
 }
 
 #[derive(Debug)]
-enum State<V> {
+enum EntryState<V> {
     Loading,
     Ready(V),
     /// The download is not repeated before the given time.
@@ -90,10 +90,10 @@ impl<K: Ord + Copy + Hash, V: Clone> Cache<K, V> {
             (entry.demand, entry.pinned_at, entry.is_served) = (demand, now, false);
         }
         match &entry.state {
-            State::Ready(value) => Lookup::Ready(value.clone()),
-            State::Failed(_, retry_at) if now >= *retry_at => Lookup::Absent,
-            State::Failed(error, _) if error.is_permanent() => Lookup::Failed(error.clone()),
-            State::Loading | State::Failed(..) => Lookup::Pending,
+            EntryState::Ready(value) => Lookup::Ready(value.clone()),
+            EntryState::Failed(_, retry_at) if now >= *retry_at => Lookup::Absent,
+            EntryState::Failed(error, _) if error.is_permanent() => Lookup::Failed(error.clone()),
+            EntryState::Loading | EntryState::Failed(..) => Lookup::Pending,
         }
     }
 
@@ -111,10 +111,10 @@ impl<K: Ord + Copy + Hash, V: Clone> Cache<K, V> {
             };
             let is_idle = demand == Demand::Current && entry.is_served && now.since(entry.used_at) >= SERVED_PIN_TIME;
             let is_recent = now.since(since) < PIN_TIME && !is_idle;
-            matches!(entry.state, State::Loading) || (is_recent && entry.demand >= demand && entry.bytes > 0)
+            matches!(entry.state, EntryState::Loading) || (is_recent && entry.demand >= demand && entry.bytes > 0)
         };
         let mut entries = self.entries.lock();
-        let is_retry_due = |entry: &Entry<V>| matches!(entry.state, State::Failed(_, retry_at) if now >= retry_at);
+        let is_retry_due = |entry: &Entry<V>| matches!(entry.state, EntryState::Failed(_, retry_at) if now >= retry_at);
         if entries.get(&key).is_some_and(|entry| !is_retry_due(&entry.lock())) {
             return false;
         }
@@ -152,7 +152,7 @@ impl<K: Ord + Copy + Hash, V: Clone> Cache<K, V> {
         }
         self.used_bytes.fetch_add(bytes, Ordering::Relaxed);
         let entry = Entry {
-            state: State::Loading,
+            state: EntryState::Loading,
             bytes,
             demand,
             used_at: now,
@@ -170,7 +170,7 @@ impl<K: Ord + Copy + Hash, V: Clone> Cache<K, V> {
         if let Some(entry) = entries.get(&key) {
             let mut entry = entry.lock();
             self.resize(&mut entry, bytes);
-            (entry.state, entry.used_at, entry.failures) = (State::Ready(value), now, 0);
+            (entry.state, entry.used_at, entry.failures) = (EntryState::Ready(value), now, 0);
             entry.pinned_at = now;
         }
     }
@@ -181,7 +181,7 @@ impl<K: Ord + Copy + Hash, V: Clone> Cache<K, V> {
         if let Some(entry) = entries.get(&key) {
             let mut entry = entry.lock();
             self.resize(&mut entry, 0);
-            entry.state = State::Failed(error, retry_at(entry.failures));
+            entry.state = EntryState::Failed(error, retry_at(entry.failures));
             entry.failures = entry.failures.saturating_add(1);
         }
     }
@@ -211,7 +211,7 @@ impl<K: Ord + Copy + Hash, V: Clone> Cache<K, V> {
     pub(super) fn expire(&self, lifetime: Duration, now: Monotonic) {
         self.entries.lock().retain(|entry| {
             let mut entry = entry.lock();
-            let is_expired = !matches!(entry.state, State::Loading) && now.since(entry.used_at) >= lifetime;
+            let is_expired = !matches!(entry.state, EntryState::Loading) && now.since(entry.used_at) >= lifetime;
             if is_expired {
                 self.resize(&mut entry, 0);
             }

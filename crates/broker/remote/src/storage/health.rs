@@ -16,7 +16,7 @@ use crate::metrics::STORE_FAILING;
 pub(super) struct StoreHealth {
     io: Io,
     name: String,
-    state: Mutex<State>,
+    state: Mutex<HealthState>,
     failing: Gauge,
     /// Limits the messages if requests fail and succeed alternately.
     reports: LogRateLimiter,
@@ -34,7 +34,7 @@ pub(super) enum Operation {
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct HealthState {
     /// The operations whose last request failed.
     failures: BTreeMap<Operation, Failure>,
     /// Whether the current outage has been logged.

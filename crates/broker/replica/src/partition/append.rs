@@ -10,7 +10,7 @@ use klamm_log::{
 use klamm_records::validate::CheckedBatch;
 use klamm_types::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 
-use super::{AppendTurn, Partition, PartitionError, PendingWrite, ReadFrom, State};
+use super::{AppendTurn, Partition, PartitionError, PendingWrite, ReadFrom, ReplicaState};
 use crate::disk_guard::Writer;
 use crate::waiting::{Event, Wake};
 
@@ -320,7 +320,7 @@ impl Commit {
     }
 }
 
-impl State {
+impl ReplicaState {
     /// Fails unless the role, the mirror state and the ISR allow an append. A read-only mirror receives markers, but skips them.
     fn check_append(&self, append: Append) -> Result<(), PartitionError> {
         self.check_role(ReadFrom::Leader, LeaderEpoch::NONE)?;

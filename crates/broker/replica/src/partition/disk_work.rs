@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
 
-use super::{Partition, State};
+use super::{Partition, ReplicaState};
 
 /// Serializes a partition's file operations, and lists the partition at most once for a flush and once for a group commit.
 #[derive(Debug, Default)]
@@ -28,7 +28,7 @@ impl PartitionDiskWork {
     }
 
     /// Queues the flush and the group commit that `state` needs.
-    pub(super) fn queue(&self, partition: &Partition, state: &State) {
+    pub(super) fn queue(&self, partition: &Partition, state: &ReplicaState) {
         // Coordinators append without the replica manager, so the flush task detects their disk failures.
         let Some(log) = &state.log else { return };
         let needs_flush = log.status().needs_flush || log.status().is_failed || state.reported.is_some();

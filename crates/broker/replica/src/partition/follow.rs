@@ -13,8 +13,8 @@ use klamm_types::{LeaderEpoch, NodeId, Offset};
 
 use super::follower_log::FollowerLog;
 use super::{
-    AppendTurn, FetchResult, FetcherKind, Follower, FollowerStep, Partition, PartitionError, PendingWrite, Role, State,
-    StateGuard,
+    AppendTurn, FetchResult, FetcherKind, Follower, FollowerStep, Partition, PartitionError, PendingWrite,
+    ReplicaState, Role, StateGuard,
 };
 use crate::disk_guard::Writer;
 use crate::waiting::{Event, Events};
@@ -253,7 +253,7 @@ impl FetchedRecords<'_> {
     /// have waited for the log.
     fn decide(
         &self,
-        state: &mut State,
+        state: &mut ReplicaState,
         node_id: NodeId,
         clock: &dyn Clock,
     ) -> Result<Result<LeaderOffsets, FollowerStep>, PartitionError> {
@@ -331,7 +331,7 @@ pub(super) fn fetch_offset(log: &LogSnapshot) -> (Offset, LeaderEpoch) {
     (offset, last_epoch.unwrap_or(LeaderEpoch::NONE))
 }
 
-fn fetch_position(state: &State, leader: NodeId) -> Option<FetchPosition> {
+fn fetch_position(state: &ReplicaState, leader: NodeId) -> Option<FetchPosition> {
     let log = state.log.as_ref()?;
     let (offset, last_epoch) = fetch_offset(log);
     match &state.role {

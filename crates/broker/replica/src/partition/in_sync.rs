@@ -8,8 +8,8 @@ use klamm_io::Monotonic;
 use klamm_types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, PartitionId, Uuid};
 
 use super::{
-    FetchClock, FetchEffect, IdleFetch, LogEnds, Partition, PartitionError, ReadFrom, ReadRequest, ReplicaFetch, State,
-    read,
+    FetchClock, FetchEffect, IdleFetch, LogEnds, Partition, PartitionError, ReadFrom, ReadRequest, ReplicaFetch,
+    ReplicaState, read,
 };
 use crate::waiting::{Event, Events};
 
@@ -29,7 +29,7 @@ pub(crate) struct SyncRules<'a> {
 
 impl SyncRules<'_> {
     /// Returns the excluded followers that the ISR of a partition can do without.
-    fn spare_followers(&self, state: &State) -> BTreeSet<NodeId> {
+    fn spare_followers(&self, state: &ReplicaState) -> BTreeSet<NodeId> {
         let mut spare = BTreeSet::new();
         for (replica, epoch) in self.excluded {
             if let Ok(leader) = state.role.leader()
@@ -152,7 +152,7 @@ impl Partition {
         change
     }
 
-    fn review(&self, state: &mut State, rules: &SyncRules<'_>) -> Option<IsrChange> {
+    fn review(&self, state: &mut ReplicaState, rules: &SyncRules<'_>) -> Option<IsrChange> {
         let log = state.log.as_ref()?;
         let ends = LogEnds {
             end: log.log_end_offset(),

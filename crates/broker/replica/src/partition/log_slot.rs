@@ -11,7 +11,7 @@ use klamm_log::{CompactionGaps, LogConfig, LogSnapshot, LogView, PartitionLog};
 use klamm_types::Offset;
 use parking_lot::Condvar;
 
-use super::{Partition, Role, State, StateGuard};
+use super::{Partition, ReplicaState, Role, StateGuard};
 use crate::disk_health::CHECK_INTERVAL;
 use crate::waiting::{Event, Events};
 
@@ -140,7 +140,7 @@ impl LogSlot {
 
 impl LogChanges {
     /// Applies the changes now, or when the running job returns the log.
-    pub(super) fn submit(self, state: &mut State) {
+    pub(super) fn submit(self, state: &mut ReplicaState) {
         if !state.is_log_borrowed() {
             return self.apply(state);
         }
@@ -155,7 +155,7 @@ impl LogChanges {
         deferred.violation = deferred.violation.take().or(self.violation);
     }
 
-    fn apply(self, state: &mut State) {
+    fn apply(self, state: &mut ReplicaState) {
         let Some(log) = state.slot.log_mut() else { return };
         if let Some(violation) = self.violation {
             log.fail_invariant(violation);
@@ -300,15 +300,15 @@ impl<'a> ReturnedLog<'a> {
 }
 
 impl Deref for ReturnedLog<'_> {
-    type Target = State;
+    type Target = ReplicaState;
 
-    fn deref(&self) -> &State {
+    fn deref(&self) -> &ReplicaState {
         &self.state
     }
 }
 
 impl DerefMut for ReturnedLog<'_> {
-    fn deref_mut(&mut self) -> &mut State {
+    fn deref_mut(&mut self) -> &mut ReplicaState {
         &mut self.state
     }
 }

@@ -12,7 +12,7 @@ use klamm_types::{LeaderEpoch, Offset, Timestamp};
 
 use super::{
     AppendResults, AppendTurn, Isolation, LogSlot, Partition, PartitionError, PendingWrite, ReadFrom, ReadRequest,
-    State, StateGuard, Submission,
+    ReplicaState, StateGuard, Submission,
 };
 use crate::disk_guard::Writer;
 use crate::waiting::{Event, Events, Wake};
@@ -158,7 +158,7 @@ impl MirrorLeader {
         self.check(&state).map(|()| state)
     }
 
-    fn check(&self, state: &State) -> Result<(), PartitionError> {
+    fn check(&self, state: &ReplicaState) -> Result<(), PartitionError> {
         state.check_role(ReadFrom::Leader, self.epoch)?;
         if state.config.mirror_state == Some(self.state) && !state.slot.has_deferred_changes() {
             Ok(())
@@ -181,7 +181,7 @@ impl MirrorLeader {
 ///
 /// A producer can add a mirror partition to its transaction before its records are rejected, and an error would keep the
 /// coordinator from ever completing that transaction. A marker that would end a mirrored transaction is rejected.
-pub(super) fn skip_markers(state: &State, batches: &[Submission<'_>]) -> Result<AppendResults, PartitionError> {
+pub(super) fn skip_markers(state: &ReplicaState, batches: &[Submission<'_>]) -> Result<AppendResults, PartitionError> {
     let log = state.idle_log()?;
     let open = open_transactions(log);
     let is_open = |header: BatchHeader| open.iter().any(|producer| producer.producer_id == header.producer_id());

@@ -63,7 +63,7 @@ pub use mirror::{MirrorLeader, MirrorLog};
 pub use offsets::{OffsetQuery, ReplicaStatus};
 pub use read::{Isolation, Read, ReadFrom, ReadRequest};
 use role::Role;
-use state::{State, StateGuard, StateLock};
+use state::{ReplicaState, StateGuard, StateLock};
 pub(crate) use stats::{LogStats, PartitionStats};
 pub use stats::{Traffic, TrafficCounters};
 pub(crate) use tiered::id_of;
@@ -123,7 +123,7 @@ impl Partition {
         flush_queue: Arc<FlushQueue>,
     ) -> Self {
         log.share_name(&name);
-        let state = State {
+        let state = ReplicaState {
             disk,
             rewrites: 0,
             checkpointed_start: log.log_start_offset(),
@@ -295,7 +295,7 @@ impl Partition {
     /// Changes the configuration of the log and of the leader.
     pub(crate) fn configure(&self, log_config: Arc<klamm_log::LogConfig>, config: PartitionConfig) {
         let mut state = self.state.lock();
-        let State { log, role, .. } = &mut *state;
+        let ReplicaState { log, role, .. } = &mut *state;
         if let (Some(log), Role::Follower(follower)) = (&*log, role)
             && log_config.delete_retention_ms < log.config().delete_retention_ms
         {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use klamm_log::{ActiveProducer, EpochEndOffset, ListedOffset, LogStartReason};
 use klamm_types::{LeaderEpoch, Offset, Timestamp};
 
-use super::{Isolation, Partition, PartitionError, PendingWrite, ReadFrom, State};
+use super::{Isolation, Partition, PartitionError, PendingWrite, ReadFrom, ReplicaState};
 use crate::waiting::Event;
 
 /// A ListOffsets query, with names for the special timestamps.
@@ -155,7 +155,7 @@ impl Partition {
     }
 }
 
-impl State {
+impl ReplicaState {
     fn delete_records(&mut self, before: Option<Offset>) -> Result<Offset, PartitionError> {
         self.check_role(ReadFrom::Leader, LeaderEpoch::NONE)?;
         if self.config.is_read_only() {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use klamm_log::{AbortedTxn, EpochEndOffset, FetchIsolation, FileRegion, LogSnapshot, ReadInfo, ReadStart};
 use klamm_types::{LeaderEpoch, NodeId, Offset, Uuid};
 
-use super::{LogSlot, Partition, PartitionError, State, StateGuard, tiered};
+use super::{LogSlot, Partition, PartitionError, ReplicaState, StateGuard, tiered};
 use crate::remote_tier::{RemoteRead, RemoteRecords};
 
 /// The upper limit of what a reader may see.
@@ -341,7 +341,7 @@ impl Isolation {
 
 impl Read {
     /// Creates a result with the partition's offsets and no records.
-    fn without_records(log: &LogSnapshot, state: &State) -> Self {
+    fn without_records(log: &LogSnapshot, state: &ReplicaState) -> Self {
         Self {
             high_watermark: log.high_watermark(),
             last_stable_offset: log.status().last_stable_offset,

@@ -17,7 +17,7 @@ use super::{Leader, PartitionConfig, PartitionError, ReadFrom, Role};
 use crate::disk_guard::DiskGuard;
 
 #[derive(Debug)]
-pub(super) struct State {
+pub(super) struct ReplicaState {
     /// The space and the health of the log directory's disk.
     pub(super) disk: Arc<DiskGuard>,
     /// The number of jobs that have started to truncate, replace or rename segments. If it changes during a search, the search
@@ -44,19 +44,19 @@ pub(super) struct State {
 /// The partition's mutex. It guards only memory, and is never held across a system call.
 #[derive(Debug)]
 pub(super) struct StateLock {
-    state: Mutex<State>,
-    /// A copy of [`State::disk`] for use without the lock. It changes only under the lock.
+    state: Mutex<ReplicaState>,
+    /// A copy of [`ReplicaState::disk`] for use without the lock. It changes only under the lock.
     pub(super) disk: ArcSwap<DiskGuard>,
 }
 
-/// Exclusive access to a [`State`]. After a mutable access, dropping the guard updates the work queues before it releases
+/// Exclusive access to a [`ReplicaState`]. After a mutable access, dropping the guard updates the work queues before it releases
 /// the lock, so no code path can change a partition without scheduling the work that the change requires.
 pub(super) struct StateGuard<'a> {
-    state: MutexGuard<'a, State>,
+    state: MutexGuard<'a, ReplicaState>,
     may_have_changed: bool,
 }
 
-impl State {
+impl ReplicaState {
     /// Returns whether the background task for `work` has anything to do for this partition.
     pub(super) fn needs(&self, work: Work) -> bool {
         let Some(log) = &self.log else { return false };
@@ -213,7 +213,7 @@ impl State {
 }
 
 impl StateLock {
-    pub(super) fn new(state: State) -> Self {
+    pub(super) fn new(state: ReplicaState) -> Self {
         Self {
             disk: ArcSwap::new(state.disk.clone()),
             state: Mutex::new(state),
@@ -243,7 +243,7 @@ impl StateLock {
 }
 
 impl StateGuard<'_> {
-    /// Like [`State::check_role`], for a reader of the snapshot. A new leader serves readers once its epoch has started.
+    /// Like [`ReplicaState::check_role`], for a reader of the snapshot. A new leader serves readers once its epoch has started.
     pub(super) fn require_role(self, from: ReadFrom, requested: LeaderEpoch) -> Result<Self, PartitionError> {
         self.check_role(from, requested)?;
         if self.slot.awaits_epoch_start() && self.role.is_leader() {
@@ -264,15 +264,15 @@ impl StateGuard<'_> {
 }
 
 impl Deref for StateGuard<'_> {
-    type Target = State;
+    type Target = ReplicaState;
 
-    fn deref(&self) -> &State {
+    fn deref(&self) -> &ReplicaState {
         &self.state
     }
 }
 
 impl DerefMut for StateGuard<'_> {
-    fn deref_mut(&mut self) -> &mut State {
+    fn deref_mut(&mut self) -> &mut ReplicaState {
         self.may_have_changed = true;
         &mut self.state
     }

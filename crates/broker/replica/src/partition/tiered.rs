@@ -10,7 +10,8 @@ use klamm_log::{
 use klamm_types::{LeaderEpoch, Offset, Timestamp, TopicIdPartition};
 
 use super::{
-    Access, BorrowedLog, Isolation, LogChanges, OffsetQuery, Partition, PartitionError, ReadFrom, ReadRequest, State,
+    Access, BorrowedLog, Isolation, LogChanges, OffsetQuery, Partition, PartitionError, ReadFrom, ReadRequest,
+    ReplicaState,
 };
 use crate::remote_tier::{RemoteError, RemoteTier, TimeQuery};
 use crate::waiting::{Event, Events, Wake};
@@ -188,7 +189,7 @@ pub(crate) fn id_of(partition: &Partition) -> TopicIdPartition {
     }
 }
 
-pub(super) fn remote_tier(state: &State) -> Result<Arc<dyn RemoteTier>, RemoteError> {
+pub(super) fn remote_tier(state: &ReplicaState) -> Result<Arc<dyn RemoteTier>, RemoteError> {
     let removed = || RemoteError("the replica was removed".to_owned());
     state.tracking.as_ref().ok_or_else(removed)?.remote_tier().get()
 }

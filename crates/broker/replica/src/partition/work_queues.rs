@@ -10,7 +10,7 @@ use klamm_log::OffsetCheckpoint;
 use parking_lot::Mutex;
 
 use super::Partition;
-use super::state::State;
+use super::state::ReplicaState;
 use crate::remote_tier::RemoteTierSlot;
 
 /// A reason for a background task to visit a partition.
@@ -211,7 +211,7 @@ impl Tracking {
     }
 
     /// Adds the partition to the queues that its new `state` requires, and corrects the counts.
-    pub(super) fn update(&mut self, state: &State) {
+    pub(super) fn update(&mut self, state: &ReplicaState) {
         for work in Work::ALL {
             if !self.is_queued(work) && state.needs(work) {
                 self.queued |= 1 << work as u16;

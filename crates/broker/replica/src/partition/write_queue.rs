@@ -16,7 +16,7 @@ use parking_lot::MutexGuard;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::log_slot::{Access, BorrowedLog, ReturnedLog};
-use super::{Partition, PartitionError, State, StateGuard};
+use super::{Partition, PartitionError, ReplicaState, StateGuard};
 use crate::disk_guard::Writer;
 use crate::waiting::{Event, Wake};
 
@@ -297,7 +297,7 @@ impl<'a> AppendTurn<'a> {
     }
 }
 
-fn fits(state: &State, size: &AppendSize) -> bool {
+fn fits(state: &ReplicaState, size: &AppendSize) -> bool {
     state.slot.log().is_none_or(|log| log.fits_active_segment(size))
 }
 

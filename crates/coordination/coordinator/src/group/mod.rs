@@ -17,7 +17,7 @@ use std::sync::Arc;
 use klamm_protocol::messages::GroupMetadataValue;
 
 pub use classic::event::{ClassicJoin, ClassicLeave, ClassicRebalance};
-pub(crate) use classic::{ClassicGroup, State as ClassicState};
+pub(crate) use classic::{ClassicGroup, ClassicState};
 pub(crate) use consumer::ConsumerGroup;
 pub use consumer::MigrationPolicy;
 pub use consumer::event::{ConsumerChange, ConsumerJoin, ConsumerLeave};

@@ -19,12 +19,12 @@ use crate::metrics;
 pub(super) struct RaftMetrics {
     clock: Arc<dyn Clock>,
     identity: Labels,
-    state: Mutex<State>,
+    state: Mutex<MetricsState>,
     window: RateWindow<4>,
 }
 
 #[derive(Default)]
-struct State {
+struct MetricsState {
     role: &'static str,
     leader: i64,
     vote: i64,

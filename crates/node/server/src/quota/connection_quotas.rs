@@ -32,7 +32,7 @@ pub struct ConnectionQuotas(Arc<Shared>);
 struct Shared {
     clock: Arc<dyn Clock>,
     net: Net,
-    state: Mutex<State>,
+    state: Mutex<QuotaState>,
     /// Rate-limits the warning about the file descriptor limit, which has no config key.
     file_descriptor_warning: LogRateLimiter,
     /// Notified when a connection ends or a limit changes.
@@ -40,7 +40,7 @@ struct Shared {
 }
 
 #[derive(Debug)]
-struct State {
+struct QuotaState {
     total: usize,
     total_max: usize,
     /// The number of connections that the process's file descriptor limit allows.
@@ -101,7 +101,7 @@ pub(crate) enum AdmissionError {
 impl ConnectionQuotas {
     /// Creates quotas for `listeners` from the static configuration, allowing `file_descriptors_max` file descriptors.
     pub(crate) fn new(io: &Io, config: &NodeConfig, listeners: &[&str], file_descriptors_max: usize) -> Self {
-        let state = State {
+        let state = QuotaState {
             total: 0,
             total_max: 0,
             file_descriptors_max,
@@ -285,7 +285,7 @@ impl ConnectionQuotas {
     }
 }
 
-impl State {
+impl QuotaState {
     fn has_capacity(&self, listener: &Arc<str>) -> bool {
         if self
             .listeners

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use klamm_config::SubjectStrategy;
-use klamm_registry::State;
+use klamm_registry::RegistryState;
 use klamm_schema::{Envelope, Schema, SchemaId, SchemaType};
 
 use super::accepted_schemas::MessagePath;
@@ -105,13 +105,13 @@ impl ValidationPass<'_> {
         parsed.map_err(unusable)
     }
 
-    fn read<T>(&self, query: impl FnOnce(&State) -> Result<T, Problem>) -> Result<T, Problem> {
+    fn read<T>(&self, query: impl FnOnce(&RegistryState) -> Result<T, Problem>) -> Result<T, Problem> {
         let result = self.validator.registry.read(query);
         result.unwrap_or_else(|| Err(Problem::Unknown("the schema registry is loading".to_owned())))
     }
 }
 
-fn not_found(state: &State, reason: String) -> Problem {
+fn not_found(state: &RegistryState, reason: String) -> Problem {
     if state.is_complete() {
         Problem::Invalid(reason)
     } else {

@@ -6,17 +6,17 @@ use crate::access::{Access, is_visible};
 use crate::error::{ApiError, ApiResult, code};
 use crate::request::{Query, Selector};
 use crate::source::SchemaSource;
-use crate::state::{Entry, State};
+use crate::state::{Entry, RegistryState};
 
 pub(super) struct Call<'a> {
-    pub(super) state: &'a State,
+    pub(super) state: &'a RegistryState,
     pub(super) access: &'a dyn Access,
     pub(super) query: &'a Query,
     parsed_bytes: Cell<usize>,
 }
 
 impl<'a> Call<'a> {
-    pub(super) fn new(state: &'a State, access: &'a dyn Access, query: &'a Query) -> Self {
+    pub(super) fn new(state: &'a RegistryState, access: &'a dyn Access, query: &'a Query) -> Self {
         Self {
             state,
             access,

@@ -9,7 +9,7 @@ use crate::batch::Batch;
 use crate::error::{ApiError, ApiResult, code};
 use crate::record::{Key, SchemaValue, encode_scoped};
 use crate::request::Selector;
-use crate::state::{Entry, State, Status};
+use crate::state::{Entry, RegistryState, Status};
 use crate::subject::is_context_scope;
 
 pub(super) fn delete_subject(call: &Call<'_>, subject: &str, batch: &mut Batch<'_>) -> Reply {
@@ -81,7 +81,7 @@ pub(super) fn delete_version(call: &Call<'_>, subject: &str, selector: Selector,
 }
 
 /// Checks that no remaining version needs the ones to delete. A soft-deleted version only prevents a permanent delete.
-pub(super) fn check_unreferenced(state: &State, entries: &[Entry<'_>]) -> ApiResult<()> {
+pub(super) fn check_unreferenced(state: &RegistryState, entries: &[Entry<'_>]) -> ApiResult<()> {
     let deleted: BTreeSet<_> = entries.iter().map(|entry| (entry.subject, entry.number)).collect();
     for entry in entries {
         let mut remaining = state
@@ -98,7 +98,7 @@ pub(super) fn check_unreferenced(state: &State, entries: &[Entry<'_>]) -> ApiRes
     Ok(())
 }
 
-fn delete_settings(state: &State, subject: &str, batch: &mut Batch<'_>) {
+fn delete_settings(state: &RegistryState, subject: &str, batch: &mut Batch<'_>) {
     // Old registries allowed an empty subject name, but the settings under that name belong to the context.
     if is_context_scope(subject) {
         return;

@@ -22,7 +22,7 @@ use crate::error::ApiResult;
 use crate::record::{Record, encode_json};
 use crate::request::{Operation, Request, SettingsOperation, SubjectOperation};
 use crate::response::Response;
-use crate::state::State;
+use crate::state::RegistryState;
 
 /// The outcome of a request. The caller sends the response once the records are committed directly after the state's last one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,7 +38,7 @@ pub struct Decision {
 type Reply = ApiResult<Vec<u8>>;
 
 /// Decides a request on behalf of the client with the permissions `access`.
-pub fn decide(state: &State, request: &Request, access: &dyn Access) -> Decision {
+pub fn decide(state: &RegistryState, request: &Request, access: &dyn Access) -> Decision {
     let call = Call::new(state, access, &request.query);
     let mut batch = Batch::new(state);
     let mut records = Vec::new();

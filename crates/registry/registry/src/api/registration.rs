@@ -11,7 +11,7 @@ use crate::error::{ApiError, ApiResult};
 use crate::record::{Key, SchemaValue, encode_context};
 use crate::request::{SchemaRequest, View};
 use crate::source::resolve_reference;
-use crate::state::{Entry, State};
+use crate::state::{Entry, RegistryState};
 use crate::subject::{DEFAULT_CONTEXT, check_subject, context_of};
 
 struct NewVersion {
@@ -112,7 +112,7 @@ fn prepare_registration(call: &Call<'_>, candidate: &Candidate<'_>, batch: &mut 
 }
 
 fn prepare_import(
-    state: &State,
+    state: &RegistryState,
     candidate: &Candidate<'_>,
     id: i32,
     verbatim: Option<Content>,
@@ -141,7 +141,7 @@ fn prepare_import(
     Ok(NewVersion { number, id, content })
 }
 
-fn check_imported_id(state: &State, context: &str, number: i32, content: &Content) -> ApiResult<()> {
+fn check_imported_id(state: &RegistryState, context: &str, number: i32, content: &Content) -> ApiResult<()> {
     match state.ids.find(context, number) {
         Some(id) if state.matches_id(id, content) => Ok(()),
         Some(id) if state.owner(id).is_some() => Err(ApiError::not_permitted(format!(
@@ -158,7 +158,7 @@ fn check_imported_id(state: &State, context: &str, number: i32, content: &Conten
 }
 
 /// Returns the ID that the content has in another subject of the context, or else a new one.
-fn assign_id(state: &State, context: &str, content: &Content) -> ApiResult<i32> {
+fn assign_id(state: &RegistryState, context: &str, content: &Content) -> ApiResult<i32> {
     let has_content = |id| {
         state
             .owner(id)
@@ -181,7 +181,7 @@ fn assign_id(state: &State, context: &str, content: &Content) -> ApiResult<i32> 
 }
 
 /// Returns the number after all stored versions. It skips unreadable records, which a new version would overwrite.
-fn next_version(state: &State, subject: &str) -> ApiResult<i32> {
+fn next_version(state: &RegistryState, subject: &str) -> ApiResult<i32> {
     let last = state
         .versions(subject)
         .next_back()

@@ -32,7 +32,7 @@ use crate::subject::{
 
 /// The result of replaying the registry's topic.
 #[derive(Clone, Debug, Default)]
-pub struct State {
+pub struct RegistryState {
     /// The versions of each subject in ascending order. No list is empty.
     subjects: BTreeMap<Arc<str>, Vec<Version>>,
     /// Pairs of a referenced version and the version that references it.
@@ -96,7 +96,7 @@ pub(crate) struct Entry<'a> {
 
 type VersionName = (Arc<str>, i32);
 
-impl State {
+impl RegistryState {
     pub fn statistics(&self) -> Statistics {
         Statistics {
             subjects: self.subjects.len(),

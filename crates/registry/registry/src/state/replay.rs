@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::Deserialize;
 
 use super::unreadable::{Loss, UnreadableRecords};
-use super::{Id, State, Status, Version, VersionName};
+use super::{Id, RegistryState, Status, Version, VersionName};
 use crate::content::Content;
 use crate::error::RecordProblem;
 use crate::record::{Key, ReservedId, SchemaValue, decode_json};
@@ -32,7 +32,7 @@ struct DeleteSubjectValue {
     version: i32,
 }
 
-impl State {
+impl RegistryState {
     /// Applies the next record of the log. The caller logs an error and continues with the following record.
     ///
     /// An empty value without a key stands for records that the caller could not decode, which may contain any ID.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use super::{Entry, Id, State};
+use super::{Entry, Id, RegistryState};
 use crate::batch::Batch;
 use crate::record::{Key, Record, ReservedId};
 use crate::subject::context_of;
@@ -25,7 +25,7 @@ pub(super) struct History {
 
 impl Restoration {
     /// Compares the state before the loss with that of the current log. After a partial write, it plans the remainder.
-    pub fn plan(lost: &State, current: &State) -> Self {
+    pub fn plan(lost: &RegistryState, current: &RegistryState) -> Self {
         let entries = lost.subjects_from("").flat_map(|subject| lost.versions(subject));
         let mut entries: Vec<_> = entries.filter(|entry| lost.owns_id(entry)).collect();
         let deleted = current.history.find_deleted_after(&lost.history);
@@ -84,14 +84,19 @@ impl History {
     }
 }
 
-fn contradicts(current: &State, entry: Entry<'_>) -> bool {
+fn contradicts(current: &RegistryState, entry: Entry<'_>) -> bool {
     let id = current.ids.find(context_of(entry.subject), entry.id.number);
     let stored = current.version(entry.subject, entry.number);
     stored.is_some_and(|stored| stored.id.number != entry.id.number)
         || id.is_some_and(|id| current.fingerprint(id).is_some() && !current.matches_id(id, &entry.content))
 }
 
-fn put_missing_settings(lost: &State, current: &State, deleted: &BTreeSet<&Key>, batch: &mut Batch<'_>) {
+fn put_missing_settings(
+    lost: &RegistryState,
+    current: &RegistryState,
+    deleted: &BTreeSet<&Key>,
+    batch: &mut Batch<'_>,
+) {
     let contexts = lost.declared_contexts.iter().cloned().map(Key::Context);
     let configs = lost.configs.keys().cloned().map(Key::Config);
     let modes = lost.modes.keys().cloned().map(Key::Mode);

@@ -9,10 +9,10 @@ use super::{ITERATIONS_MIN, ScramMechanism, xor};
 #[derive(Debug)]
 pub(crate) struct ScramClient {
     mechanism: ScramMechanism,
-    state: State,
+    state: ScramClientState,
 }
 
-enum State {
+enum ScramClientState {
     First {
         password: Password,
         nonce: String,
@@ -36,14 +36,14 @@ impl ScramClient {
         let extension = if is_token_auth { ",tokenauth=true" } else { "" };
         let bare = format!("n={},r={nonce}{extension}", encoded_name(name));
         let token = format!("n,,{bare}").into_bytes();
-        let state = State::First { password, nonce, bare };
+        let state = ScramClientState::First { password, nonce, bare };
         (Self { mechanism, state }, token)
     }
 
     /// Returns the response to a server message, or `None` after the server-final message.
     pub(crate) fn evaluate(&mut self, challenge: &[u8]) -> Result<Option<Vec<u8>>, String> {
-        match std::mem::replace(&mut self.state, State::Finished) {
-            State::First { password, nonce, bare } => {
+        match std::mem::replace(&mut self.state, ScramClientState::Finished) {
+            ScramClientState::First { password, nonce, bare } => {
                 let first = ServerFirst::parse(challenge).ok_or("Invalid SCRAM server first message format")?;
                 if !first.nonce.starts_with(&nonce) || first.nonce.len() == nonce.len() {
                     return Err("Invalid server nonce: does not start with client nonce".to_owned());
@@ -60,10 +60,10 @@ impl ScramClient {
                     .mechanism
                     .salt_password(password.value(), &first.salt, first.iterations);
                 let (token, signature) = self.prove(&salted, &bare, challenge, &first.nonce);
-                self.state = State::Final(signature);
+                self.state = ScramClientState::Final(signature);
                 Ok(Some(token))
             }
-            State::Final(expected) => match parse_server_final(challenge) {
+            ScramClientState::Final(expected) => match parse_server_final(challenge) {
                 None => Err("Invalid SCRAM server final message format".to_owned()),
                 Some(Err(error)) => Err(format!(
                     "Sasl authentication using {} failed with error: {error}",
@@ -72,7 +72,7 @@ impl ScramClient {
                 Some(Ok(signature)) if bool::from(signature.ct_eq(&expected)) => Ok(None),
                 Some(Ok(_)) => Err("Invalid server signature in server final message".to_owned()),
             },
-            State::Finished => Err("Unexpected challenge in Sasl client state".to_owned()),
+            ScramClientState::Finished => Err("Unexpected challenge in Sasl client state".to_owned()),
         }
     }
 
@@ -94,7 +94,7 @@ impl ScramClient {
 }
 
 /// Formats the state without the password.
-impl std::fmt::Debug for State {
+impl std::fmt::Debug for ScramClientState {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Self::First { .. } => "First",

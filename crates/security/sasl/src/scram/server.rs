@@ -10,7 +10,7 @@ use crate::exchange::{ExchangeError, REPEATED_NONCE, Step};
 #[derive(Debug)]
 pub(crate) struct ScramServer {
     mechanism: ScramMechanism,
-    state: State,
+    state: ScramServerState,
     /// The expiry time of the client's delegation token, if it uses one.
     token_expires_at_ms: Option<i64>,
     /// Whether the final message may have the client's nonce before the complete nonce.
@@ -18,7 +18,7 @@ pub(crate) struct ScramServer {
 }
 
 #[derive(Debug)]
-enum State {
+enum ScramServerState {
     /// Holds the server's part of the nonce.
     First(String),
     Final(Box<PendingChallenge>),
@@ -40,7 +40,7 @@ impl ScramServer {
     pub(crate) fn new(mechanism: ScramMechanism, nonce: String) -> Self {
         Self {
             mechanism,
-            state: State::First(nonce),
+            state: ScramServerState::First(nonce),
             token_expires_at_ms: None,
             allows_repeated_nonce: false,
         }
@@ -52,8 +52,8 @@ impl ScramServer {
         find: impl FnOnce(ScramMechanism, &str) -> Option<ScramCredential>,
         find_token: impl FnOnce(ScramMechanism, &str) -> Option<DelegationTokenCredential>,
     ) -> Result<Step, ExchangeError> {
-        match std::mem::replace(&mut self.state, State::Finished) {
-            State::First(nonce) => {
+        match std::mem::replace(&mut self.state, ScramServerState::Finished) {
+            ScramServerState::First(nonce) => {
                 let first = ClientFirst::parse(token)
                     .ok_or_else(|| undisclosed("Invalid SCRAM client first message format"))?;
                 let (user, credential) = if first.is_token_auth {
@@ -64,15 +64,15 @@ impl ScramServer {
                     (first.name.clone(), credential.ok_or_else(unknown)?)
                 };
                 let (pending, challenge) = challenge(first, nonce, user, credential)?;
-                self.state = State::Final(Box::new(pending));
+                self.state = ScramServerState::Final(Box::new(pending));
                 Ok(Step::Challenge(challenge.into_bytes()))
             }
-            State::Final(pending) => {
+            ScramServerState::Final(pending) => {
                 let last = ClientFinal::parse(token)
                     .ok_or_else(|| undisclosed("Invalid SCRAM client final message format"))?;
                 self.verify_proof(*pending, &last)
             }
-            State::Finished => Err(undisclosed("Unexpected challenge in Sasl server state")),
+            ScramServerState::Finished => Err(undisclosed("Unexpected challenge in Sasl server state")),
         }
     }
 

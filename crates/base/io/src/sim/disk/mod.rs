@@ -32,12 +32,12 @@ pub use fault::{DiskOp, Fault, FaultKind};
 /// A simulated disk. Clones share the same disk.
 #[derive(Clone, Debug)]
 pub struct SimDisk {
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<SimDiskState>>,
     trace: Trace,
 }
 
 #[derive(Clone, Debug)]
-struct State {
+struct SimDiskState {
     tree: Tree,
     random: SimRandom,
     faults: Vec<Fault>,
@@ -60,7 +60,7 @@ impl SimDisk {
 
     pub(crate) fn with_trace(random: SimRandom, trace: Trace) -> Self {
         Self {
-            state: Arc::new(Mutex::new(State {
+            state: Arc::new(Mutex::new(SimDiskState {
                 tree: Tree::new(),
                 random,
                 faults: Vec::new(),
@@ -198,7 +198,7 @@ impl SimDisk {
         op: DiskOp,
         path: &Path,
         numbers: &[u64],
-        perform: impl FnOnce(&mut State, Option<FaultKind>) -> io::Result<T>,
+        perform: impl FnOnce(&mut SimDiskState, Option<FaultKind>) -> io::Result<T>,
     ) -> io::Result<T> {
         let mut state = self.state.lock();
         if !state.is_on {
@@ -233,7 +233,7 @@ impl SimDisk {
     }
 }
 
-impl State {
+impl SimDiskState {
     fn restart(&mut self) {
         self.incarnation += 1;
         self.is_on = true;
@@ -439,7 +439,7 @@ impl SimFile {
         &self,
         op: DiskOp,
         numbers: &[u64],
-        perform: impl FnOnce(&mut State, Option<FaultKind>) -> io::Result<T>,
+        perform: impl FnOnce(&mut SimDiskState, Option<FaultKind>) -> io::Result<T>,
     ) -> io::Result<T> {
         self.disk.run(op, &self.path, numbers, |state, fault| {
             if state.incarnation != self.incarnation {

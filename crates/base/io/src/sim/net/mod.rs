@@ -63,11 +63,11 @@ struct Fabric {
     /// Notified when a partition heals or a host comes back.
     changed: Notify,
     buckets: Mutex<BTreeMap<String, super::SimBucket>>,
-    state: Mutex<State>,
+    state: Mutex<NetState>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct NetState {
     behavior: NetBehavior,
     listeners: BTreeMap<SocketAddr, ListenerState>,
     names: BTreeMap<String, Vec<IpAddr>>,
@@ -433,7 +433,7 @@ impl SimNet {
     }
 }
 
-impl State {
+impl NetState {
     fn is_unreachable(&self, one: IpAddr, other: IpAddr) -> bool {
         self.blocked.contains(&(one, other))
             || self.blocked.contains(&(other, one))

@@ -7,7 +7,7 @@ use klamm_types::ErrorCode;
 use crate::store::GroupStore;
 use crate::{GroupResponse, RequestContext};
 
-use super::{ClassicGroup, ClassicGroups, State};
+use super::{ClassicGroup, ClassicGroups, ClassicState};
 
 impl ClassicGroups {
     pub(crate) fn describe(&self, context: &RequestContext, ids: &[String], store: &GroupStore) -> GroupResponse {
@@ -43,7 +43,7 @@ fn describe_missing_group(context: &RequestContext, id: &str, store: &GroupStore
 impl ClassicGroup {
     /// Describes the group. The protocol and the member metadata are included only if the group is stable.
     fn describe(&self) -> DescribedGroup {
-        let protocol = self.protocol().filter(|_| self.state == State::Stable);
+        let protocol = self.protocol().filter(|_| self.state == ClassicState::Stable);
         let members = self.members.iter().map(|(id, member)| member.describe(id, protocol));
         DescribedGroup {
             group_id: self.id.to_string(),

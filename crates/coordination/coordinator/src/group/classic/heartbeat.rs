@@ -7,7 +7,7 @@ use crate::GroupResponse;
 use crate::decision::DecisionContext;
 use crate::rejection::heartbeat_response;
 
-use super::{ClassicGroup, ClassicGroups, State};
+use super::{ClassicGroup, ClassicGroups, ClassicState};
 
 impl ClassicGroups {
     pub(crate) fn heartbeat(
@@ -27,7 +27,7 @@ impl ClassicGroups {
         let Some(group) = self.get(id) else {
             return;
         };
-        let counts_as_heartbeat = matches!(group.state, State::Stable | State::PreparingRebalance);
+        let counts_as_heartbeat = matches!(group.state, ClassicState::Stable | ClassicState::PreparingRebalance);
         if let Some((id, member)) = group.members.get_key_value(member_id)
             && counts_as_heartbeat
         {
@@ -51,9 +51,9 @@ impl ClassicGroup {
         let (id, member) = member.ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
         decision.extend_session(self, id, member);
         match self.state {
-            State::Empty => Err(ErrorCode::UNKNOWN_MEMBER_ID),
-            State::PreparingRebalance => Err(ErrorCode::REBALANCE_IN_PROGRESS),
-            State::CompletingRebalance | State::Stable => Ok(()),
+            ClassicState::Empty => Err(ErrorCode::UNKNOWN_MEMBER_ID),
+            ClassicState::PreparingRebalance => Err(ErrorCode::REBALANCE_IN_PROGRESS),
+            ClassicState::CompletingRebalance | ClassicState::Stable => Ok(()),
         }
     }
 }

@@ -17,7 +17,7 @@ use crate::rejection::{join_error, sync_error};
 use crate::{GroupEvent, GroupResponse, RequestContext};
 
 use super::event::ClassicJoin;
-use super::{ClassicGroup, ClassicGroups, ClassicMember, NO_REASON, State};
+use super::{ClassicGroup, ClassicGroups, ClassicMember, ClassicState, NO_REASON};
 
 impl ClassicGroups {
     /// Handles JoinGroup. An empty consumer or streams group with the same ID is replaced by a classic group.
@@ -108,11 +108,13 @@ impl ClassicGroup {
     fn has_capacity_for(&self, member_id: &str, size_max: usize) -> bool {
         let member = self.members.get(member_id);
         match self.state {
-            State::Empty => true,
-            State::PreparingRebalance => {
+            ClassicState::Empty => true,
+            ClassicState::PreparingRebalance => {
                 member.is_some_and(|member| member.join.is_some()) || self.joined_count < size_max
             }
-            State::CompletingRebalance | State::Stable => member.is_some() || self.members.len() < size_max,
+            ClassicState::CompletingRebalance | ClassicState::Stable => {
+                member.is_some() || self.members.len() < size_max
+            }
         }
     }
 
@@ -183,17 +185,17 @@ impl ClassicGroup {
         let id = id.clone();
         match self.state {
             // The member probably missed the response to its earlier JoinGroup, so send the response again.
-            State::CompletingRebalance if is_unchanged => Some(self.join_response(member_id)),
+            ClassicState::CompletingRebalance if is_unchanged => Some(self.join_response(member_id)),
             // A follower that rejoins with unchanged metadata receives the current generation. A leader that rejoins
             // triggers a rebalance instead, because the leader may have seen a change such as new partitions.
-            State::Stable if is_unchanged && !self.is_leader(member_id) => Some(self.join_response(member_id)),
-            State::Stable | State::CompletingRebalance | State::PreparingRebalance => {
+            ClassicState::Stable if is_unchanged && !self.is_leader(member_id) => Some(self.join_response(member_id)),
+            ClassicState::Stable | ClassicState::CompletingRebalance | ClassicState::PreparingRebalance => {
                 let is_leader = self.is_leader(member_id);
                 let state = self.state;
                 self.update_member(context, request, &id, decision);
                 self.rebalance_or_complete(decision, || {
                     let client_reason = client_reason(request);
-                    if is_leader && state == State::Stable {
+                    if is_leader && state == ClassicState::Stable {
                         format!("Leader {id} re-joining group during Stable; {client_reason}")
                     } else {
                         format!(
@@ -204,7 +206,7 @@ impl ClassicGroup {
                 });
                 None
             }
-            State::Empty => Some(member_join_error(member_id, ErrorCode::UNKNOWN_MEMBER_ID)),
+            ClassicState::Empty => Some(member_join_error(member_id, ErrorCode::UNKNOWN_MEMBER_ID)),
         }
     }
 
@@ -216,7 +218,7 @@ impl ClassicGroup {
         id: Arc<str>,
         decision: &mut DecisionContext<'_>,
     ) -> Option<JoinGroupResponse> {
-        if self.state == State::PreparingRebalance && self.is_initial_rebalance {
+        if self.state == ClassicState::PreparingRebalance && self.is_initial_rebalance {
             self.has_new_member = true;
         }
         if self.members.is_empty() {
@@ -288,7 +290,7 @@ impl ClassicGroup {
         self.extend_session(&new_id, decision);
         self.update_member(context, request, &new_id, decision);
         match self.state {
-            State::Stable if self.elect_protocol() == self.protocol => {
+            ClassicState::Stable if self.elect_protocol() == self.protocol => {
                 let response = self.static_rejoin_response(context, &new_id, leader_before.as_deref());
                 if let Some(member) = self.members.get_mut(&new_id) {
                     member.join = None;
@@ -298,7 +300,7 @@ impl ClassicGroup {
                 self.emit_record(decision.effects);
                 Some(response)
             }
-            State::Stable => {
+            ClassicState::Stable => {
                 self.rebalance_or_complete(decision, || {
                     format!(
                         "Group's selectedProtocol will change because static member {new_id} with instance id {instance} \
@@ -310,7 +312,7 @@ impl ClassicGroup {
             }
             // Rebalance, because the leader may be computing an assignment for the old member ID, and the new ID would get
             // none.
-            State::CompletingRebalance => {
+            ClassicState::CompletingRebalance => {
                 let client_reason = client_reason(request);
                 let reason = format!(
                     "Updating metadata for static member {new_id} with instance id {instance}; {client_reason}"
@@ -318,12 +320,12 @@ impl ClassicGroup {
                 self.prepare_rebalance(decision, &reason);
                 None
             }
-            State::PreparingRebalance => {
+            ClassicState::PreparingRebalance => {
                 self.complete_if_all_joined(decision);
                 None
             }
             // An empty group has no static member to replace.
-            State::Empty => Some(member_join_error(&new_id, ErrorCode::UNKNOWN_MEMBER_ID)),
+            ClassicState::Empty => Some(member_join_error(&new_id, ErrorCode::UNKNOWN_MEMBER_ID)),
         }
     }
 

@@ -13,7 +13,7 @@ use crate::decision::DecisionContext;
 use crate::rejection::leave_error;
 
 use super::event::ClassicLeave;
-use super::{ClassicGroup, ClassicGroups, NO_REASON, State};
+use super::{ClassicGroup, ClassicGroups, ClassicState, NO_REASON};
 
 impl ClassicGroups {
     pub(crate) fn leave(&mut self, request: &LeaveGroupRequest, decision: &mut DecisionContext<'_>) -> GroupResponse {
@@ -45,12 +45,12 @@ impl ClassicGroup {
         }
         match self.state {
             _ if left.is_empty() => {}
-            State::Stable | State::CompletingRebalance => {
+            ClassicState::Stable | ClassicState::CompletingRebalance => {
                 let reason = format!("explicit `LeaveGroup` request for ({}) members.", left.join(", "));
                 self.prepare_rebalance(decision, &reason);
             }
-            State::PreparingRebalance => self.complete_if_all_joined(decision),
-            State::Empty => {}
+            ClassicState::PreparingRebalance => self.complete_if_all_joined(decision),
+            ClassicState::Empty => {}
         }
         LeaveGroupResponse {
             members,

@@ -42,7 +42,7 @@ use event::ClassicLeave;
 #[derive(Debug)]
 pub(crate) struct ClassicGroup {
     id: Arc<str>,
-    state: State,
+    state: ClassicState,
     /// Whether the current rebalance is the first since the group was empty.
     is_initial_rebalance: bool,
     /// The time of the last state change, or `None` if the group was loaded from a record that has no such timestamp.
@@ -74,7 +74,7 @@ pub(crate) struct ClassicGroup {
 
 /// The state of a classic group. A group that does not exist is reported as `Dead`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum State {
+pub(crate) enum ClassicState {
     Empty,
     PreparingRebalance,
     CompletingRebalance,
@@ -142,7 +142,7 @@ impl ClassicGroup {
     pub(crate) fn new(id: Arc<str>, now: Timestamp) -> Self {
         Self {
             id,
-            state: State::Empty,
+            state: ClassicState::Empty,
             is_initial_rebalance: false,
             state_since: Some(now),
             protocol_type: None,
@@ -175,7 +175,7 @@ impl ClassicGroup {
             group.insert(member.member_id.as_str().into(), ClassicMember::load(member, &protocol));
         }
         if !group.members.is_empty() {
-            group.state = State::Stable;
+            group.state = ClassicState::Stable;
         }
         group.subscribed_topics = group.read_subscriptions();
         group
@@ -188,12 +188,12 @@ impl ClassicGroup {
         is_own
     }
 
-    pub(crate) fn state(&self) -> State {
+    pub(crate) fn state(&self) -> ClassicState {
         self.state
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.state == State::Empty
+        self.state == ClassicState::Empty
     }
 
     pub(crate) fn state_since(&self) -> Option<Timestamp> {
@@ -299,7 +299,7 @@ impl ClassicGroup {
         timeouts.max().unwrap_or_default().max(0).into()
     }
 
-    fn transition_to(&mut self, state: State, now: Timestamp) {
+    fn transition_to(&mut self, state: ClassicState, now: Timestamp) {
         self.state = state;
         self.state_since = Some(now);
     }
@@ -483,7 +483,7 @@ impl ClassicGroup {
     }
 }
 
-impl State {
+impl ClassicState {
     /// Returns the state's name in ListGroups and DescribeGroups.
     pub(crate) fn name(self) -> &'static str {
         match self {

@@ -15,7 +15,7 @@ use crate::timers::Timers;
 use crate::{Completion, GroupResponse};
 
 use super::event::{ClassicLeave, ClassicRebalance};
-use super::{ClassicGroup, ClassicGroups, ClassicMember, InitialDelay, State};
+use super::{ClassicGroup, ClassicGroups, ClassicMember, ClassicState, InitialDelay};
 
 impl ClassicGroup {
     /// Starts a rebalance. If a rebalance is already in its join phase, completes that phase instead, provided that all
@@ -25,7 +25,7 @@ impl ClassicGroup {
         decision: &mut DecisionContext<'_>,
         reason: impl FnOnce() -> String,
     ) {
-        if self.state == State::PreparingRebalance {
+        if self.state == ClassicState::PreparingRebalance {
             self.complete_if_all_joined(decision);
         } else {
             self.prepare_rebalance(decision, &reason());
@@ -38,13 +38,13 @@ impl ClassicGroup {
         let generation = self.generation;
         let reason = reason.to_owned();
         decision.log_event(self, ClassicRebalance::Started { generation, reason });
-        if self.state == State::CompletingRebalance {
+        if self.state == ClassicState::CompletingRebalance {
             self.reset_assignments(ErrorCode::REBALANCE_IN_PROGRESS, decision);
         }
         self.pending_syncs.clear();
         decision.timers.cancel(&self.sync_key());
         self.is_initial_rebalance = self.is_empty();
-        self.transition_to(State::PreparingRebalance, decision.now);
+        self.transition_to(ClassicState::PreparingRebalance, decision.now);
         if self.is_initial_rebalance {
             let delay_ms = decision.config.initial_rebalance_delay_ms;
             let remaining_ms = (self.rebalance_timeout_ms() - i64::from(delay_ms)).max(0);
@@ -67,12 +67,12 @@ impl ClassicGroup {
     /// phase.
     pub(crate) fn may_complete_join_phase(&self, members_min: usize) -> bool {
         let members = self.members.len();
-        members >= members_min && self.state == State::PreparingRebalance && self.joined_count + 1 >= members
+        members >= members_min && self.state == ClassicState::PreparingRebalance && self.joined_count + 1 >= members
     }
 
     /// Completes the join phase if all members have joined. The initial rebalance always waits for its delay instead.
     pub(super) fn complete_if_all_joined(&mut self, decision: &mut DecisionContext<'_>) {
-        if self.state == State::PreparingRebalance && !self.is_initial_rebalance && self.have_all_joined() {
+        if self.state == ClassicState::PreparingRebalance && !self.is_initial_rebalance && self.have_all_joined() {
             self.complete_join(decision);
         }
     }
@@ -106,12 +106,12 @@ impl ClassicGroup {
         let generation = self.generation;
         let members = self.members.len();
         if self.members.is_empty() {
-            self.transition_to(State::Empty, decision.now);
+            self.transition_to(ClassicState::Empty, decision.now);
             decision.log_event(self, ClassicRebalance::BecameEmpty { generation });
             self.emit_record(decision.effects);
         } else {
             decision.log_event(self, ClassicRebalance::Stabilized { generation, members });
-            self.transition_to(State::CompletingRebalance, decision.now);
+            self.transition_to(ClassicState::CompletingRebalance, decision.now);
             self.send_join_responses(decision);
         }
     }
@@ -200,14 +200,14 @@ impl ClassicGroup {
                 });
                 decision.schedule(self.join_key(), next_delay_ms.into());
             }
-            _ if self.state == State::PreparingRebalance => self.complete_join(decision),
+            _ if self.state == ClassicState::PreparingRebalance => self.complete_join(decision),
             _ => {}
         }
     }
 
     /// Removes the members that did not sync in time, and starts a rebalance.
     fn handle_sync_timeout(&mut self, generation: i32, decision: &mut DecisionContext<'_>) {
-        let is_awaited = matches!(self.state, State::CompletingRebalance | State::Stable);
+        let is_awaited = matches!(self.state, ClassicState::CompletingRebalance | ClassicState::Stable);
         if generation != self.generation || !is_awaited || self.pending_syncs.is_empty() {
             return;
         }
@@ -227,7 +227,7 @@ impl ClassicGroup {
             decision.log_event(self, ClassicLeave::PendingExpired { member });
             // As in Kafka, removing the expired member completes even the initial rebalance if all other members have
             // joined.
-            if self.state == State::PreparingRebalance && self.have_all_joined() {
+            if self.state == ClassicState::PreparingRebalance && self.have_all_joined() {
                 self.complete_join(decision);
             }
             return;
@@ -242,11 +242,11 @@ impl ClassicGroup {
         decision.log_event(self, ClassicLeave::Failed { member });
         self.evict_member(id, decision);
         match self.state {
-            State::Stable | State::CompletingRebalance => {
+            ClassicState::Stable | ClassicState::CompletingRebalance => {
                 self.prepare_rebalance(decision, &format!("removing member {id} on heartbeat expiration."));
             }
-            State::PreparingRebalance if self.have_all_joined() => self.complete_join(decision),
-            State::PreparingRebalance | State::Empty => {}
+            ClassicState::PreparingRebalance if self.have_all_joined() => self.complete_join(decision),
+            ClassicState::PreparingRebalance | ClassicState::Empty => {}
         }
     }
 

@@ -14,7 +14,7 @@ use crate::rejection::sync_error;
 use crate::{GroupResponse, RequestContext, Token};
 
 use super::event::ClassicRebalance;
-use super::{ClassicGroup, ClassicGroups, State};
+use super::{ClassicGroup, ClassicGroups, ClassicState};
 
 impl ClassicGroups {
     pub(crate) fn sync(
@@ -44,13 +44,13 @@ impl ClassicGroup {
         self.check_sync(request, decision)?;
         let id = request.member_id.as_str();
         match self.state {
-            State::Empty => Err(ErrorCode::UNKNOWN_MEMBER_ID),
-            State::PreparingRebalance => Err(ErrorCode::REBALANCE_IN_PROGRESS),
-            State::Stable => {
+            ClassicState::Empty => Err(ErrorCode::UNKNOWN_MEMBER_ID),
+            ClassicState::PreparingRebalance => Err(ErrorCode::REBALANCE_IN_PROGRESS),
+            ClassicState::Stable => {
                 self.mark_synced(id, decision);
                 Ok(Some(self.sync_response(id)))
             }
-            State::CompletingRebalance => {
+            ClassicState::CompletingRebalance => {
                 let superseded = sync_error(ErrorCode::REBALANCE_IN_PROGRESS);
                 self.respond_to_sync(id, superseded, &mut decision.effects.sends);
                 if let Some(member) = self.members.get_mut(id) {
@@ -110,7 +110,7 @@ impl ClassicGroup {
             decision.log_event(self, ClassicRebalance::EmptyAssignment { member, generation });
         }
         self.emit_record(decision.effects);
-        self.transition_to(State::Stable, decision.now);
+        self.transition_to(ClassicState::Stable, decision.now);
         let waiting = self.members.iter().filter(|(_, member)| member.sync.is_some());
         let waiting: Vec<_> = waiting.map(|(id, _)| id.clone()).collect();
         for id in waiting {

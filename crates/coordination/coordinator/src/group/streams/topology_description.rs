@@ -26,11 +26,11 @@ use crate::store::GroupStore;
 #[derive(Debug)]
 pub(super) struct Description {
     topology_epoch: i32,
-    state: State,
+    state: DescriptionState,
 }
 
 #[derive(Debug)]
-enum State {
+enum DescriptionState {
     /// The description was requested. Requests back off exponentially, because members may be configured not to send one.
     Requested {
         at: Timestamp,
@@ -46,15 +46,17 @@ enum State {
 impl Description {
     pub(super) fn size_bytes(&self) -> usize {
         match &self.state {
-            State::Stored { size_bytes, .. } => *size_bytes,
-            State::Requested { .. } | State::TooLarge => 0,
+            DescriptionState::Stored { size_bytes, .. } => *size_bytes,
+            DescriptionState::Requested { .. } | DescriptionState::TooLarge => 0,
         }
     }
 
     /// Returns the description for StreamsGroupDescribe, or `None` if none is stored for this topology epoch.
     pub(super) fn for_epoch(&self, topology_epoch: i32) -> Option<describe::TopologyDescription> {
         match &self.state {
-            State::Stored { description, .. } if self.topology_epoch == topology_epoch => Some(description.clone()),
+            DescriptionState::Stored { description, .. } if self.topology_epoch == topology_epoch => {
+                Some(description.clone())
+            }
             _ => None,
         }
     }
@@ -86,12 +88,12 @@ impl Decider<'_> {
         let backoff_ms = match known.map(|known| &known.state) {
             None => INITIAL_BACKOFF_MS,
             // The backoff also ends if the clock was set back.
-            Some(&State::Requested { at, backoff_ms }) if !(at..at.plus_ms(backoff_ms)).contains(&now) => {
+            Some(&DescriptionState::Requested { at, backoff_ms }) if !(at..at.plus_ms(backoff_ms)).contains(&now) => {
                 BACKOFF_MS_MAX.min(2 * backoff_ms)
             }
             Some(_) => return false,
         };
-        let state = State::Requested { at: now, backoff_ms };
+        let state = DescriptionState::Requested { at: now, backoff_ms };
         self.soft.description = Some(Description { topology_epoch, state });
         self.log_event(StreamsEvent::DescriptionRequested { epoch: topology_epoch });
         true
@@ -117,7 +119,7 @@ impl Decider<'_> {
             // Stop requesting the description only if it exceeds the per-group limit. A smaller description is requested
             // again later, because other groups may free memory.
             if size_bytes > BYTES_MAX {
-                let state = State::TooLarge;
+                let state = DescriptionState::TooLarge;
                 self.soft.description = Some(Description { topology_epoch, state });
             }
             let message = format!(
@@ -129,7 +131,7 @@ impl Decider<'_> {
             ));
         }
         let description = to_described_topology(request.topology_description.clone());
-        let state = State::Stored {
+        let state = DescriptionState::Stored {
             description,
             size_bytes,
         };
