@@ -9,10 +9,11 @@
 //! | above three quarters | Produce requests wait in line, and share a quarter of the disk's rate. |
 //! | above the limit | Followers pause. |
 //!
-//! Replication therefore gets most of a saturated disk, but cannot starve the producers either.
+//! Replication therefore gets most of a saturated disk, but cannot starve the producers either. If so many wait that clients would
+//! time out, the line overflows: late requests and followers proceed, and the kernel throttles both, as it does for Kafka.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
@@ -25,6 +26,8 @@ pub(crate) struct WriteBacklog {
     bytes_max: AtomicU64,
     has_dirty_log: Notify,
     producers: Mutex<ProducerLine>,
+    /// Whether a producer has bypassed the line since the backlog was last below three quarters.
+    has_overflowed: AtomicBool,
 }
 
 /// The line is empty unless [`WriteBacklog::delays_producers`] holds, because every change of the backlog admits waiters.
@@ -40,6 +43,8 @@ impl WriteBacklog {
     pub(crate) fn set(&self, bytes: u64, bytes_max: u64) {
         self.bytes_max.store(bytes_max, Ordering::Relaxed);
         self.bytes.store(bytes, Ordering::Relaxed);
+        self.has_overflowed
+            .fetch_and(self.delays_producers(), Ordering::Relaxed);
         self.admit_waiting(&mut self.producers.lock());
     }
 
@@ -58,8 +63,13 @@ impl WriteBacklog {
         self.bytes_max.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn is_full(&self) -> bool {
-        self.bytes() > self.bytes_max()
+    pub(crate) fn pauses_followers(&self) -> bool {
+        self.bytes() > self.bytes_max() && !self.has_overflowed.load(Ordering::Relaxed)
+    }
+
+    /// Records that a producer appends without admission. Pausing the followers would now only starve them.
+    pub(crate) fn record_overflow(&self) {
+        self.has_overflowed.store(true, Ordering::Relaxed);
     }
 
     /// Returns whether a produce request must call [`Self::admit_producer`] before it appends.
@@ -147,12 +157,22 @@ mod tests {
     }
 
     #[test]
+    fn followers_do_not_pause_while_producers_bypass_the_line() {
+        let backlog = WriteBacklog::default();
+        backlog.record_overflow();
+        for (bytes, pauses) in [(2000, false), (800, false), (2000, false), (700, false), (2000, true)] {
+            backlog.set(bytes, 1000);
+            assert_eq!(backlog.pauses_followers(), pauses, "{bytes}");
+        }
+    }
+
+    #[test]
     fn producers_are_throttled_before_followers_pause() {
         let backlog = WriteBacklog::default();
-        assert_eq!((backlog.throttle_ms(), backlog.is_full()), (0, false));
+        assert_eq!((backlog.throttle_ms(), backlog.pauses_followers()), (0, false));
         let effects = [500, 501, 750, 1000, 1001, 9000].map(|bytes| {
             backlog.set(bytes, 1000);
-            (backlog.throttle_ms(), backlog.is_full())
+            (backlog.throttle_ms(), backlog.pauses_followers())
         });
         let expected = [
             (0, false),

@@ -36,8 +36,8 @@ fn large_appends_are_written_back_and_small_ones_are_left_to_the_kernel() {
 }
 
 #[test]
-fn a_producer_waits_for_the_backlog_until_the_disk_writes_or_the_leader_resigns() {
-    for resigns in [false, true] {
+fn a_producer_waits_for_the_backlog_until_the_disk_writes_or_five_seconds_pass() {
+    for stays_hung in [false, true] {
         sim::run(1, |simulation| async move {
             let broker = TestBroker::with_topic(&simulation, 1, 1).await;
             let partition = broker.manager.partitions().remove(0);
@@ -46,15 +46,17 @@ fn a_producer_waits_for_the_backlog_until_the_disk_writes_or_the_leader_resigns(
             partition.wait_for_backlog(50 << 20).await;
             assert!(partition.has_backlog() && broker.manager.has_blocked_disk());
             let mut waiting = std::pin::pin!(partition.wait_for_backlog(1));
-            assert!(time::timeout(Duration::from_secs(60), waiting.as_mut()).await.is_err());
+            assert!(
+                time::timeout(Duration::from_millis(4500), waiting.as_mut())
+                    .await
+                    .is_err()
+            );
             assert_eq!(broker.gauge(WAITING), Some(1));
-            if resigns {
-                broker.manager.resign_leaderships();
-            } else {
+            if !stays_hung {
                 broker.disk().clear_faults();
             }
             time::timeout(Duration::from_secs(1), waiting).await.unwrap();
-            assert_eq!((broker.gauge(WAITING), partition.has_backlog()), (Some(0), resigns));
+            assert_eq!((broker.gauge(WAITING), partition.has_backlog()), (Some(0), stays_hung));
         });
     }
 }

@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use klamm_config::SchemaValidation;
+use klamm_io::time;
 use klamm_log::{
     AppendInfo, AppendOrigin, AppendSize, BatchValidator, LeaderAppend, LogError, PerBatch, VerificationGuard,
 };
@@ -12,7 +14,6 @@ use klamm_types::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Seq
 
 use super::{AppendTurn, Partition, PartitionError, PendingWrite, ReadFrom, ReplicaState};
 use crate::disk_guard::Writer;
-use crate::waiting::{Event, Wake};
 
 /// The options of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -168,17 +169,11 @@ impl Partition {
         self.disk().backlog().delays_producers()
     }
 
-    /// Waits until the disk admits `bytes` from a producer, or until this broker is no longer the leader.
+    /// Waits until the disk admits `bytes` from a producer, but not for so long that the producer's request would time out.
     pub async fn wait_for_backlog(&self, bytes: usize) {
-        let mut admitted = self.disk().backlog().admit_producer(bytes);
-        let wake = Wake::new();
-        let _parked = self.park(&wake, Event::Role.into());
-        while self.is_leader() && self.is_online() {
-            tokio::select! {
-                biased;
-                _ = &mut admitted => return,
-                () = wake.woken() => {}
-            }
+        let admitted = self.disk().backlog().admit_producer(bytes);
+        if time::timeout(BACKLOG_WAIT_MAX, admitted).await.is_err() {
+            self.disk().backlog().record_overflow();
         }
     }
 
@@ -375,3 +370,6 @@ impl ReplicaState {
         }
     }
 }
+
+/// Half of the shortest default request timeout of the common clients.
+const BACKLOG_WAIT_MAX: Duration = Duration::from_secs(5);

@@ -218,7 +218,7 @@ impl Partition {
             Ok(offsets) => offsets,
             Err(step) => return Ok(step),
         };
-        if turn.state.disk.backlog().is_full() {
+        if turn.state.disk.backlog().pauses_followers() {
             return Err(PartitionError::SlowDisk);
         }
         let append = |log: &mut PartitionLog| {
