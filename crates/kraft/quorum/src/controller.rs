@@ -21,6 +21,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{error, info};
 
+use crate::crash_check::is_listening;
 use crate::error::QuorumError;
 use crate::failover_log::FailoverLog;
 use crate::handle::{Append, QuorumHandle};
@@ -63,6 +64,16 @@ struct Call {
     reply: ReplySender,
 }
 
+impl From<ConnectivityChange> for Call {
+    fn from(change: ConnectivityChange) -> Self {
+        Self {
+            request: ControllerRequest::new(0, ControllerCall::ConnectivityChange(change)),
+            deadline: None,
+            reply: oneshot::channel().0,
+        }
+    }
+}
+
 struct Driver {
     io: Io,
     quorum: QuorumHandle,
@@ -72,6 +83,7 @@ struct Driver {
     config: ControllerConfig,
     activation: Activation,
     calls: mpsc::Receiver<Call>,
+    own_calls: mpsc::WeakSender<Call>,
     active: Option<ActiveState>,
     /// The last other leader that this node has followed, and the last leader that is known to run Klamm.
     predecessor: LeaderAndEpoch,
@@ -133,6 +145,7 @@ impl ControllerHandle {
             config,
             activation,
             calls,
+            own_calls: calls_in.downgrade(),
             active: None,
             predecessor: LeaderAndEpoch::default(),
             klamm_leader: Arc::default(),
@@ -189,14 +202,7 @@ impl ControllerHandle {
         if change.connectivity == Connectivity::Fetching && self.calls.capacity() < CALLS_MAX / 2 {
             return;
         }
-        let request = ControllerRequest::new(0, ControllerCall::ConnectivityChange(change));
-        let (reply, _) = oneshot::channel();
-        let deadline = None;
-        let _ = self.calls.try_send(Call {
-            request,
-            deadline,
-            reply,
-        });
+        let _ = self.calls.try_send(change.into());
     }
 }
 
@@ -257,7 +263,7 @@ impl Driver {
             Some(_) => {
                 self.skip_control_records(status.end.offset);
                 self.commit(status.high_watermark);
-                self.report_unreachable(&status)?;
+                self.report_unreachable(&status);
             }
             None => self.activate_if_caught_up(&status)?,
         }
@@ -356,27 +362,29 @@ impl Driver {
             let change = ConnectivityChange { node, connectivity };
             self.decide_internal(ControllerCall::ConnectivityChange(change))?;
         }
-        self.report_unreachable(status)
+        self.report_unreachable(status);
+        Ok(())
     }
 
     /// Reports newly unreachable nodes to the controller. The report is needed when the previous controller's node crashes:
     /// the broker on that node never connected to this controller, so no closed connection reveals the crash.
-    fn report_unreachable(&mut self, status: &QuorumStatus) -> Result<(), QuorumError> {
-        let Some(active) = &mut self.active else {
-            return Ok(());
-        };
-        if active.unreachable == status.unreachable {
-            return Ok(());
-        }
+    fn report_unreachable(&mut self, status: &QuorumStatus) {
+        let Some(active) = &mut self.active else { return };
         let previous = std::mem::replace(&mut active.unreachable, status.unreachable.clone());
-        for node in status.unreachable.difference(&previous) {
-            let change = ConnectivityChange {
-                node: *node,
-                connectivity: Connectivity::Unreachable,
+        for &node in status.unreachable.difference(&previous) {
+            let broker = self.controller.image().cluster.broker(node).cloned();
+            let Some((broker, calls)) = broker.zip(self.own_calls.upgrade()) else {
+                continue;
             };
-            self.decide_internal(ControllerCall::ConnectivityChange(change))?;
+            let io = self.io.clone();
+            self.io.tasks.spawn(TaskKind::Client, async move {
+                if !is_listening(&io, &broker).await {
+                    let connectivity = Connectivity::Unreachable;
+                    // An error means that the node stops.
+                    let _ = calls.send(ConnectivityChange { node, connectivity }.into()).await;
+                }
+            });
         }
-        Ok(())
     }
 
     fn on_deadline(&mut self) -> Result<(), QuorumError> {

@@ -14,6 +14,7 @@ mod bootstrap;
 mod change_log;
 mod config;
 mod controller;
+mod crash_check;
 mod error;
 mod failover_log;
 mod format;
