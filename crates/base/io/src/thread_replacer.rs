@@ -59,7 +59,7 @@ impl ThreadReplacer {
     }
 
     /// Closes the connections of the threads that stay blocked, so that their clients look for the new leaders. This fails
-    /// their requests in flight, so it affects only those marked with [`crate::Stream::set_retry_safe`] unless `includes_all` is set.
+    /// their requests in flight, so it follows each one's [`crate::net::ShutdownPolicy`] unless `includes_all` is set.
     pub fn disconnect_blocked(&self, includes_all: bool) {
         for (index, probe) in self.probes.iter().enumerate() {
             if probe.missed_checks < CHECKS_BEFORE_DISCONNECT {

@@ -26,6 +26,7 @@ pub use address_cache::{PendingLookup, Resolution};
 pub use address_policy::AddressPolicy;
 pub use file_read_error::FileReadError;
 pub use send::{Part, Progress};
+pub use socket_set::ShutdownPolicy;
 pub(crate) use socket_set::SocketSet;
 use socket_set::TrackedSocket;
 pub use stream::{ReadHalf, Stream, WriteHalf};

@@ -9,11 +9,16 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::{Deref, DerefMut};
 use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use rustix::net::Shutdown;
+
+/// Decides whether the peer of a socket on a blocked thread gains from being disconnected.
+pub trait ShutdownPolicy: std::fmt::Debug + Send + Sync {
+    fn prefers_shutdown(&self) -> bool;
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct SocketSet {
@@ -28,7 +33,7 @@ struct Members {
 
 #[derive(Debug, Default)]
 struct Flags {
-    is_retry_safe: AtomicBool,
+    policy: OnceLock<Arc<dyn ShutdownPolicy>>,
     is_shut_down: AtomicBool,
 }
 
@@ -52,11 +57,11 @@ impl SocketSet {
         self.members.lock().descriptors.is_empty()
     }
 
-    /// Shuts down all open sockets, or only those whose clients retry safely, and returns their number.
+    /// Shuts down all open sockets, or only those whose policy prefers it, and returns their number.
     pub(crate) fn shut_down(&self, includes_all: bool) -> usize {
         let mut count = 0;
         for (descriptor, flags) in self.members.lock().descriptors.values() {
-            let is_selected = includes_all || flags.is_retry_safe.load(Ordering::Relaxed);
+            let is_selected = includes_all || flags.policy.get().is_some_and(|policy| policy.prefers_shutdown());
             if !is_selected || flags.is_shut_down.swap(true, Ordering::SeqCst) {
                 continue;
             }
@@ -84,9 +89,9 @@ impl<S> TrackedSocket<S> {
             .is_some_and(|member| member.flags.is_shut_down.load(Ordering::SeqCst))
     }
 
-    pub(super) fn set_retry_safe(&self, is_retry_safe: bool) {
+    pub(super) fn set_shutdown_policy(&self, policy: Arc<dyn ShutdownPolicy>) {
         if let Some(member) = &self.membership {
-            member.flags.is_retry_safe.store(is_retry_safe, Ordering::Relaxed);
+            member.flags.policy.get_or_init(|| policy);
         }
     }
 
@@ -158,6 +163,12 @@ mod tests {
 
     use super::*;
 
+    impl ShutdownPolicy for bool {
+        fn prefers_shutdown(&self) -> bool {
+            *self
+        }
+    }
+
     #[test]
     fn a_shutdown_reaches_only_the_selected_open_sockets() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -171,7 +182,8 @@ mod tests {
         assert!(set.is_empty());
         let earlier = connect();
         let retrying = connect();
-        retrying.set_retry_safe(true);
+        retrying.set_shutdown_policy(Arc::new(true));
+        earlier.set_shutdown_policy(Arc::new(false));
         assert_eq!(set.shut_down(false), 1);
         assert!(retrying.is_shut_down() && !earlier.is_shut_down());
         assert_eq!([set.shut_down(true), set.shut_down(true)], [1, 0]);

@@ -13,6 +13,7 @@ use bytes::BufMut;
 use rustls::{CipherSuite, ClientConfig, ProtocolVersion, ServerConfig};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 
+use super::ShutdownPolicy;
 use super::send::{Part, Progress};
 use super::tls::TlsStream;
 use super::transport::{Transport, TransportReadHalf, TransportWriteHalf};
@@ -98,9 +99,9 @@ impl Stream {
         }
     }
 
-    /// Declares whether the peer repeats its requests without loss or duplication if this socket is shut down.
-    pub fn set_retry_safe(&self, is_retry_safe: bool) {
-        self.transport().set_retry_safe(is_retry_safe);
+    /// Sets the policy that applies while a hung disk blocks the socket's thread. Only the first call has an effect.
+    pub fn set_shutdown_policy(&self, policy: Arc<dyn ShutdownPolicy>) {
+        self.transport().set_shutdown_policy(policy);
     }
 
     /// Returns whether the socket was shut down because its thread was blocked. Data that it had received remains readable.

@@ -3,6 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::BufMut;
@@ -10,6 +11,7 @@ use rustix::net::RecvFlags;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpStream, tcp};
 
+use super::ShutdownPolicy;
 use super::send::{self, Part, Progress};
 use super::socket_set::TrackedSocket;
 
@@ -37,9 +39,9 @@ pub(super) enum TransportWriteHalf {
 }
 
 impl Transport {
-    pub(super) fn set_retry_safe(&self, is_retry_safe: bool) {
+    pub(super) fn set_shutdown_policy(&self, policy: Arc<dyn ShutdownPolicy>) {
         match self {
-            Self::Tcp(stream) => stream.set_retry_safe(is_retry_safe),
+            Self::Tcp(stream) => stream.set_shutdown_policy(policy),
             #[cfg(feature = "sim")]
             Self::Sim(_) => {}
         }

@@ -105,6 +105,7 @@ impl Connection {
     }
 
     async fn serve_requests(&mut self, tasks: &Tasks) -> CloseReason {
+        self.stream.set_shutdown_policy(self.client.traits.clone());
         let progress = Progress::default();
         let activity = self.permit.activity();
         let closing = pin!(wait_for_close(tasks, self.idle_max, &progress, &activity));
@@ -428,7 +429,6 @@ impl Connection {
         let api = peek_api_key(frame);
         self.phases.begin(api);
         self.client.traits.record_request(api);
-        self.stream.set_retry_safe(self.client.traits.is_retry_safe());
         if self.apis.is_batchable(frame) && !self.apis.has_produce_quota(&self.client, frame) {
             let apis = &self.apis;
             let mut ranges = self.received.take_frames_while(|frame| apis.is_batchable(frame));

@@ -179,7 +179,7 @@ impl SocketServer {
     }
 
     /// Disconnects the clients of the blocked network threads, so that they look for new leaders. Unless `includes_all` is set,
-    /// it spares the clients that could lose or duplicate records.
+    /// it spares the producers without idempotence whose partitions this broker still leads.
     pub fn disconnect_blocked_threads(&self, includes_all: bool) {
         self.threads.disconnect_blocked(includes_all);
     }

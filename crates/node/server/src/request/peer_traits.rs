@@ -1,8 +1,13 @@
 //! The facts that the requests of a connection have revealed about its peer.
 
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 
+use klamm_io::net::ShutdownPolicy;
 use klamm_protocol::ApiKey;
+use klamm_replica::Partition;
+use parking_lot::Mutex;
 
 #[derive(Debug, Default)]
 pub(crate) struct PeerTraits {
@@ -10,7 +15,8 @@ pub(crate) struct PeerTraits {
     pub(super) is_klamm: AtomicBool,
     /// Whether the peer has sent an idempotent batch, or a request that a producer without idempotence never sends.
     has_repeatable_request: AtomicBool,
-    has_plain_batch: AtomicBool,
+    /// The partitions of the last batches without idempotence, oldest first.
+    plain_destinations: Mutex<VecDeque<Weak<Partition>>>,
 }
 
 impl PeerTraits {
@@ -20,21 +26,30 @@ impl PeerTraits {
         }
     }
 
-    pub(crate) fn record_batch(&self, is_idempotent: bool) {
-        let fact = if is_idempotent {
-            &self.has_repeatable_request
-        } else {
-            &self.has_plain_batch
-        };
-        fact.store(true, Ordering::Relaxed);
-    }
-
-    /// Returns whether closing the connection costs the peer only a retry. That is unknown until it has shown its purpose.
-    pub(crate) fn is_retry_safe(&self) -> bool {
-        self.has_repeatable_request.load(Ordering::Relaxed) && !self.has_plain_batch.load(Ordering::Relaxed)
+    pub(crate) fn record_batch(&self, partition: &Arc<Partition>, is_idempotent: bool) {
+        if is_idempotent {
+            return self.has_repeatable_request.store(true, Ordering::Relaxed);
+        }
+        let mut recent = self.plain_destinations.lock();
+        let oldest = (recent.len() == RECENT_BATCHES).then(|| recent.pop_front()).flatten();
+        // Reuse the reference if possible, because all threads share its count.
+        let reused = oldest.filter(|oldest| oldest.as_ptr() == Arc::as_ptr(partition));
+        recent.push_back(reused.unwrap_or_else(|| Arc::downgrade(partition)));
     }
 }
 
+impl ShutdownPolicy for PeerTraits {
+    /// A producer without idempotence can lose or duplicate records in a disconnect, so it waits unless one of its partitions has
+    /// another leader. A peer that has not shown its purpose may be such a producer.
+    fn prefers_shutdown(&self) -> bool {
+        let recent = self.plain_destinations.lock();
+        let has_moved =
+            |partition: &Weak<Partition>| partition.upgrade().is_none_or(|partition| !partition.is_leader());
+        recent.iter().any(has_moved) || (recent.is_empty() && self.has_repeatable_request.load(Ordering::Relaxed))
+    }
+}
+
+const RECENT_BATCHES: usize = 16;
 const PLAIN_PRODUCER_APIS: [ApiKey; 7] = [
     ApiKey::Produce,
     ApiKey::Metadata,
@@ -50,21 +65,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_known_peer_without_plain_batches_retries_safely() {
-        let cases: [(ApiKey, &[bool], bool); 5] = [
-            (ApiKey::Metadata, &[], false),
-            (ApiKey::Fetch, &[], true),
-            (ApiKey::Fetch, &[false], false),
-            (ApiKey::Produce, &[true], true),
-            (ApiKey::Produce, &[false, true], false),
-        ];
-        for (api, batches, expected) in cases {
+    fn a_peer_is_disconnected_only_if_it_retries_safely_or_its_partition_is_gone() {
+        for (api, is_partition_gone, expected) in [
+            (ApiKey::Metadata, false, false),
+            (ApiKey::Fetch, false, true),
+            (ApiKey::Produce, false, false),
+            (ApiKey::Produce, true, true),
+        ] {
             let traits = PeerTraits::default();
             traits.record_request(Some(api));
-            batches
-                .iter()
-                .for_each(|is_idempotent| traits.record_batch(*is_idempotent));
-            assert_eq!(traits.is_retry_safe(), expected, "{api} {batches:?}");
+            traits
+                .plain_destinations
+                .lock()
+                .extend(is_partition_gone.then(Weak::new));
+            assert_eq!(traits.prefers_shutdown(), expected, "{api} {is_partition_gone}");
         }
     }
 }

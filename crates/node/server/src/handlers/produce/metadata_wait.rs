@@ -62,8 +62,8 @@ fn find_rejected(group: &mut RequestGroup, broker: &Arc<Broker>, records: &[Copi
             for (append, (bytes, _)) in appends.by_ref().take(topic.partitions_count) {
                 if is_retriable_with_metadata(ErrorCode(append.reply.error_code)) {
                     let lookup = find_partition(&session, topic, append.reply.index);
-                    let lookup = lookup
-                        .and_then(|replica| check_records(&group.client, request.to.version, bytes).map(|()| replica));
+                    let lookup =
+                        lookup.and_then(|replica| check_records(&group.client, replica, request.to.version, bytes));
                     append.set_partition(lookup);
                 }
             }

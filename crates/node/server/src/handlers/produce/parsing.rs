@@ -51,7 +51,7 @@ pub(super) fn add_request<'a>(
                 Some(code) => Err(Failure::bare(code)),
                 None => locate(&session, authorized, partition.index),
             };
-            let lookup = lookup.and_then(|replica| check_records(call.client, call.version, bytes).map(|()| replica));
+            let lookup = lookup.and_then(|replica| check_records(call.client, replica, call.version, bytes));
             group
                 .appends
                 .push_back(PartitionAppend::new(partition.index, parsed.acks, lookup));
@@ -100,11 +100,16 @@ pub(super) fn find_partition(
     locate(session, authorize_topic(session, &topic.name, topic.id), partition)
 }
 
-/// Checks that the records are valid for this request version, and records whether the client is idempotent.
-pub(super) fn check_records(client: &Client, version: i16, records: &[u8]) -> Result<(), Failure> {
+/// Checks that the records are valid for this request version, and records the batch in the client's traits. Returns `partition`.
+pub(super) fn check_records(
+    client: &Client,
+    partition: Arc<Partition>,
+    version: i16,
+    records: &[u8],
+) -> Result<Arc<Partition>, Failure> {
     let batch = check_produce(version, records).map_err(|e| map_validation_error(&e, records))?;
-    client.traits.record_batch(batch.producer_id().0 >= 0);
-    Ok(())
+    client.traits.record_batch(&partition, batch.producer_id().0 >= 0);
+    Ok(partition)
 }
 
 /// The remaining bytes of a request, from which records are split off to be modified in place.
