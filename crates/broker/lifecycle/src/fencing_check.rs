@@ -48,9 +48,9 @@ impl FencingCheck {
         self.fenced_at.load(Ordering::Relaxed) > self.metadata.last_offset().0
     }
 
-    /// Returns whether [`Self::contact_peers`] has found a broker that has applied the metadata record at `offset`.
-    pub fn has_peer_applied(&self, offset: Offset) -> bool {
-        self.peer_offset.load(Ordering::Relaxed) >= offset.0
+    /// Returns the highest metadata offset that [`Self::contact_peers`] has found on another broker.
+    pub fn peer_offset(&self) -> Offset {
+        Offset(self.peer_offset.load(Ordering::Relaxed))
     }
 
     /// Queries a few brokers, unless the last result is still fresh.

@@ -334,7 +334,7 @@ impl Controller {
             elr_enabled: self.image().features.elr_enabled(),
             may_lead,
             stale_brokers: self.sessions.stale_brokers(),
-            unreachable_brokers: self.sessions.unreachable_brokers(),
+            avoided_brokers: self.sessions.avoided_brokers(),
         };
         PartitionChange::new(rules, topic.id, id, partition, self.effective_min_isr(topic))
     }

@@ -35,8 +35,8 @@ pub(crate) struct ChangeRules<'a> {
     pub(crate) may_lead: &'a dyn Fn(NodeId) -> bool,
     /// Brokers that are not receiving metadata. Elections prefer other brokers.
     pub(crate) stale_brokers: &'a BTreeSet<NodeId>,
-    /// Brokers that followers cannot connect to. Elections prefer them only to stale brokers.
-    pub(crate) unreachable_brokers: &'a BTreeSet<NodeId>,
+    /// Brokers that followers cannot connect to, or whose disk is stalled. Elections prefer them only to stale brokers.
+    pub(crate) avoided_brokers: &'a BTreeSet<NodeId>,
 }
 
 pub(crate) struct PartitionChange<'a> {
@@ -183,13 +183,13 @@ impl<'a> PartitionChange<'a> {
             is_unclean: false,
         };
         let has_current_metadata = |replica: &NodeId| !self.rules.stale_brokers.contains(replica);
-        let is_reachable = |replica: &NodeId| !self.rules.unreachable_brokers.contains(replica);
+        let is_healthy = |replica: &NodeId| !self.rules.avoided_brokers.contains(replica);
         let preferred = self
             .replicas
             .first()
             .copied()
             .filter(has_current_metadata)
-            .filter(is_reachable);
+            .filter(is_healthy);
         let is_preferred_election = self.election == Election::Preferred;
         if let Some(preferred) = preferred.filter(|replica| is_preferred_election && self.is_valid_leader(*replica)) {
             return clean(preferred);
@@ -198,7 +198,7 @@ impl<'a> PartitionChange<'a> {
             return clean(self.partition.leader);
         }
         let valid = self.replicas.iter().filter(|replica| self.is_valid_leader(**replica));
-        if let Some(leader) = valid.min_by_key(|replica| (!has_current_metadata(replica), !is_reachable(replica))) {
+        if let Some(leader) = valid.min_by_key(|replica| (!has_current_metadata(replica), !is_healthy(replica))) {
             return clean(*leader);
         }
         let unclean = |leader: NodeId| ElectionResult {

@@ -101,7 +101,7 @@ impl<'a> ReplicaAssigner<'a> {
         let image = self.image;
         let isr = self.active_replicas(replicas);
         let stale_brokers = self.sessions.stale_brokers();
-        let unreachable = self.sessions.unreachable_brokers();
+        let unreachable = self.sessions.avoided_brokers();
         let leader = isr
             .iter()
             .min_by_key(|replica| (stale_brokers.contains(*replica), unreachable.contains(*replica)));

@@ -37,8 +37,8 @@ pub(crate) struct BrokerSessions {
     shutdown_offsets: BTreeMap<NodeId, Offset>,
     /// Brokers that should not lead but remain unfenced, because some partitions need them.
     stale_brokers: BTreeSet<NodeId>,
-    /// Brokers whose last heartbeat reported that their former followers cannot connect to them.
-    unreachable_brokers: BTreeSet<NodeId>,
+    /// Brokers whose last heartbeat reported a stalled disk, or that their former followers cannot connect to them.
+    avoided_brokers: BTreeSet<NodeId>,
 }
 
 #[derive(Clone, Debug)]
@@ -124,7 +124,7 @@ impl BrokerSessions {
             metadata_offsets: BTreeMap::new(),
             shutdown_offsets: BTreeMap::new(),
             stale_brokers: BTreeSet::new(),
-            unreachable_brokers: BTreeSet::new(),
+            avoided_brokers: BTreeSet::new(),
         }
     }
 
@@ -134,7 +134,7 @@ impl BrokerSessions {
         self.metadata_offsets.clear();
         self.shutdown_offsets.clear();
         self.stale_brokers.clear();
-        self.unreachable_brokers.clear();
+        self.avoided_brokers.clear();
     }
 
     /// Starts the broker sessions when this controller becomes active. Unfenced brokers are treated as if they had just
@@ -186,10 +186,10 @@ impl BrokerSessions {
         } else {
             self.stale_brokers.remove(&broker);
         }
-        if self.arbiter.is_unreachable(read_symptoms(heartbeat)) {
-            self.unreachable_brokers.insert(broker);
+        if self.arbiter.is_avoided(read_symptoms(heartbeat)) {
+            self.avoided_brokers.insert(broker);
         } else {
-            self.unreachable_brokers.remove(&broker);
+            self.avoided_brokers.remove(&broker);
         }
     }
 
@@ -342,8 +342,8 @@ impl BrokerSessions {
         &self.stale_brokers
     }
 
-    pub(crate) fn unreachable_brokers(&self) -> &BTreeSet<NodeId> {
-        &self.unreachable_brokers
+    pub(crate) fn avoided_brokers(&self) -> &BTreeSet<NodeId> {
+        &self.avoided_brokers
     }
 
     /// Returns the lowest metadata offset among the active brokers that are receiving metadata.
@@ -378,7 +378,7 @@ impl BrokerSessions {
         self.metadata_offsets.remove(&broker);
         self.shutdown_offsets.remove(&broker);
         self.stale_brokers.remove(&broker);
-        self.unreachable_brokers.remove(&broker);
+        self.avoided_brokers.remove(&broker);
     }
 }
 

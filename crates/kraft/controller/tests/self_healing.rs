@@ -195,12 +195,15 @@ fn a_demoted_broker_keeps_the_partitions_without_a_successor() {
 }
 
 #[test]
-fn an_unreachable_broker_leads_only_if_no_other_replica_can() {
+fn an_unreachable_or_stalled_broker_leads_only_if_no_other_replica_can() {
+    check_avoided(STAY_DEMOTED_TAG);
+    check_avoided(STALLED_DISK_TAG);
+}
+
+fn check_avoided(tag: u32) {
     let mut cluster = start(&[1, 2, 3], "");
     let mut heartbeat = cluster.heartbeat_request(2);
-    heartbeat
-        .unknown_tagged_fields
-        .push((STAY_DEMOTED_TAG, Default::default()));
+    heartbeat.unknown_tagged_fields.push((tag, Default::default()));
     cluster.request(heartbeat);
     cluster.create("t", 9, 3);
     cluster.create("alone", 3, 1);

@@ -18,7 +18,7 @@ pub struct BrokerHealth {
     pub is_demoted: bool,
     /// The broker reaches no other node. That requests no fencing, because a heartbeat that arrives ends the isolation.
     pub is_isolated: bool,
-    /// Another broker has metadata that this one cannot get, so the quorum works and may have replaced this broker.
+    /// Another broker keeps getting metadata that this one lacks, so the quorum works and may have replaced this broker.
     pub is_left_behind: bool,
     /// A disk is stalled, so the broker may lack the newest `acks=1` records of the partitions that it follows.
     pub has_stalled_disk: bool,
@@ -56,8 +56,8 @@ pub enum Action {
     /// Remove each excluded follower from the ISR of the partition whose commits it delays.
     RemoveExcluded(Vec<(PartitionKey, NodeId)>),
     DisconnectClients,
-    /// Close the connections of the blocked network threads. Unless `includes_all` is set, spare those whose clients could lose or
-    /// duplicate records.
+    /// Close the connections of the blocked network threads. Unless `includes_all` is set, spare the producers without
+    /// idempotence whose partitions this broker still leads.
     DisconnectBlocked {
         includes_all: bool,
     },

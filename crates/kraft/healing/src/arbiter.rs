@@ -161,7 +161,7 @@ impl Arbiter {
     pub fn on_heartbeat(&mut self, now: Timestamp, heartbeat: Heartbeat, is_fenced: bool) {
         let offset = heartbeat.metadata_offset;
         let is_ahead = |other: &BrokerHistory| other.heartbeat.is_some_and(|(_, reached)| reached > offset);
-        let is_unreachable = self.is_unreachable(heartbeat);
+        let is_unreachable = self.is_enabled && heartbeat.is_demoted;
         let is_lagging = self.brokers.values().any(is_ahead);
         let health = self.record_contact(now, heartbeat.broker);
         let previous = health.heartbeat.replace((now, offset));
@@ -182,9 +182,9 @@ impl Arbiter {
         }
     }
 
-    /// Returns whether elections must avoid the broker, because it reports that other brokers cannot connect to it.
-    pub fn is_unreachable(&self, heartbeat: Heartbeat) -> bool {
-        self.is_enabled && heartbeat.is_demoted
+    /// Returns whether elections prefer other replicas, because the broker is unreachable or may lack the newest records.
+    pub fn is_avoided(&self, heartbeat: Heartbeat) -> bool {
+        self.is_enabled && (heartbeat.is_demoted || heartbeat.has_stalled_disk)
     }
 
     /// Decides whether the unfenced broker of a heartbeat loses its leaderships. Apache Kafka brokers never do, because they are

@@ -88,8 +88,8 @@ pub enum Observation {
         best: Option<PeerContact>,
         /// Whether a broker with newer metadata lists this one as fenced.
         is_fenced: bool,
-        /// Whether another broker has applied metadata that this one has not even stored.
-        is_left_behind: bool,
+        /// The highest metadata offset that another broker has applied, if this one has not even stored it.
+        newer_offset: Option<Offset>,
     },
 }
 

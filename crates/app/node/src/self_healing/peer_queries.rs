@@ -74,7 +74,7 @@ impl PeerQueries {
         Observation::Contact {
             best,
             is_fenced: self.fencing.is_fenced(),
-            is_left_behind: self.fencing.has_peer_applied(quorum.status().end.offset),
+            newer_offset: Some(self.fencing.peer_offset()).filter(|offset| *offset >= quorum.status().end.offset),
         }
     }
 

@@ -88,7 +88,7 @@ impl Hangs {
     }
 
     /// Clients on a blocked network thread do not learn of a new leader. Disconnecting them discards their requests, which is
-    /// harmless if they retry safely, or if this broker leads nothing and would reject all their writes anyway.
+    /// harmless if they retry safely, or if this broker would reject their writes anyway.
     fn release_clients(&mut self, context: &mut Context, disk_hung_for: Duration) {
         let leaderships = context.tick.leaderships;
         if disk_hung_for.is_zero() || leaderships >= self.leaderships_max {

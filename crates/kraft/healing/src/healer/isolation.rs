@@ -6,6 +6,8 @@
 
 use std::time::Duration;
 
+use klamm_types::Offset;
+
 use super::context::{Context, Kind};
 use super::{TICK_INTERVAL, count_while};
 use crate::{Action, Event, PeerContact, Query};
@@ -21,6 +23,7 @@ pub(super) struct Isolation {
     unanswered_for: Duration,
     is_isolated: bool,
     is_left_behind: bool,
+    newer_offset: Option<Offset>,
     is_logged: bool,
 }
 
@@ -51,12 +54,13 @@ impl Isolation {
         context: &mut Context,
         best: Option<PeerContact>,
         is_fenced: bool,
-        is_left_behind: bool,
+        newer_offset: Option<Offset>,
     ) {
         if self.doubted_for < DOUBT_TIMEOUT {
             return;
         }
-        self.is_left_behind = is_left_behind || is_fenced;
+        // A peer can be a few records ahead when the quorum stops, so only a growing lead shows that the quorum works.
+        self.is_left_behind = std::mem::replace(&mut self.newer_offset, newer_offset) < newer_offset || is_fenced;
         // The other brokers' silence matters only once the controller has had the time to replace this one.
         let timeout = context.config.silence_timeout.unwrap_or(context.tick.session_timeout);
         let best = best.filter(|_| self.lost_for >= timeout);

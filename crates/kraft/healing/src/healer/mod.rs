@@ -76,8 +76,8 @@ impl Healer {
             Observation::Contact {
                 best,
                 is_fenced,
-                is_left_behind,
-            } => self.isolation.on_contact(context, best, is_fenced, is_left_behind),
+                newer_offset,
+            } => self.isolation.on_contact(context, best, is_fenced, newer_offset),
         }
         self.finish_step()
     }

@@ -69,6 +69,8 @@ const CASES: &[Case] = &[
     ("a wrong MTU", &[(20, &[LargePacketsLost(2)]), (5, &[])], "1 +handover, 1 +demoted, 20 -handover, 20 -demoted"),
     ("isolation", &[(6, &[NoController(PeerContact::Silent)]), (5, &[])],
         "2 disconnect, 2 +isolated, 5 disconnect, 6 -isolated"),
+    ("a quorum that stops while a peer is ahead", &[(20, &[StaleMetadata, NoController(PeerContact::Responsive)])],
+        "2 +behind, 5 -behind"),
     ("stopped peers", &[(20, &[NoController(PeerContact::Refused)])], "11 +isolated"),
     ("a replaced broker", &[(10, &[NoController(PeerContact::Responsive), Fenced]), (5, &[])],
         "2 disconnect, 2 +behind, 5 disconnect, 8 disconnect, 10 -behind"),
@@ -140,6 +142,7 @@ struct Environment {
     faults: &'static [Fault],
     hung_for: Duration,
     is_suspended: bool,
+    peer_offset: i64,
 }
 
 impl Environment {
@@ -169,6 +172,7 @@ impl Environment {
 
     fn tick(&mut self) -> Tick {
         self.hung_for = (self.hung_for + TICK_INTERVAL) * u32::from(self.has(DiskHangs));
+        self.peer_offset += i64::from(self.contact().is_none());
         Tick {
             is_active: !self.has(Fenced),
             peers: for_peers(true),
@@ -230,7 +234,7 @@ impl Environment {
             Query::Contact => Observation::Contact {
                 best: self.contact(),
                 is_fenced: self.has(Fenced),
-                is_left_behind: self.has(StaleMetadata),
+                newer_offset: self.has(StaleMetadata).then_some(Offset(self.peer_offset)),
             },
         }
     }
