@@ -71,10 +71,12 @@ impl PeerQueries {
         if best != Some(PeerContact::Silent) {
             self.fencing.refresh().await;
         }
+        let status = quorum.status();
         Observation::Contact {
             best,
-            is_fenced: self.fencing.is_fenced(),
-            newer_offset: Some(self.fencing.peer_offset()).filter(|offset| *offset >= quorum.status().end.offset),
+            // A broker with a full metadata disk has requested its fencing and resigned, and operators must be able to query it.
+            is_fenced: self.fencing.is_fenced() && !status.has_disk_shortage,
+            newer_offset: Some(self.fencing.peer_offset()).filter(|offset| *offset >= status.end.offset),
         }
     }
 
