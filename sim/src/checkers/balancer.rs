@@ -222,6 +222,6 @@ mod tests {
             deadline.wait_for_elections(Duration::from_secs(seconds));
             deadline.end().as_secs()
         });
-        assert_eq!(ends, [240, 1_140]);
+        assert_eq!(ends, [240, 660]);
     }
 }

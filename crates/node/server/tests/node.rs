@@ -133,7 +133,8 @@ fn quorum_config(config: &NodeConfig) -> QuorumConfig {
 }
 
 fn channel(io: &Io, quorum: &QuorumHandle, name: &'static str) -> ControllerChannel {
-    let timeout = Duration::from_secs(30);
+    // As in a real node, a heartbeat is repeated after one interval, so the session survives a slow metadata disk.
+    let timeout = Duration::from_secs(if name == "heartbeat" { 2 } else { 30 });
     let config = ControllerChannelConfig::new(name, NodeId(1), "CONTROLLER", timeout, timeout);
     ControllerChannel::new(io, config, quorum.watch())
 }

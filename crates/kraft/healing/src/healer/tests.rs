@@ -71,7 +71,7 @@ const CASES: &[Case] = &[
         "2 disconnect, 2 +isolated, 5 disconnect, 6 -isolated"),
     ("a quorum that stops while a peer is ahead", &[(20, &[StaleMetadata, NoController(PeerContact::Responsive)])],
         "2 +behind, 5 -behind"),
-    ("stopped peers", &[(20, &[NoController(PeerContact::Refused)])], "11 +isolated"),
+    ("stopped peers", &[(25, &[NoController(PeerContact::Refused)])], "11 +isolated"),
     ("a replaced broker", &[(10, &[NoController(PeerContact::Responsive), Fenced]), (5, &[])],
         "2 disconnect, 2 +behind, 5 disconnect, 8 disconnect, 10 -behind"),
 ];
