@@ -115,6 +115,7 @@ impl DiskHealth {
     /// Runs the watchdog, which takes no lock and never returns. Calls `on_hang` when the disk starts to hang.
     /// Only one task may call this.
     pub(crate) async fn run_watchdog(&self, on_hang: impl Fn(), simulates_hang: impl Fn() -> bool) {
+        let _watching = Watching(self);
         tokio::select! {
             biased;
             () = self.watch_jobs(on_hang, simulates_hang) => {}
@@ -172,6 +173,16 @@ impl DiskHealth {
             }
             self.age.store(0, Ordering::Relaxed);
         }
+    }
+}
+
+/// Clears the age when the watchdog stops. Otherwise, a shutdown just after a stall would skip its checkpoints and be unclean.
+struct Watching<'a>(&'a DiskHealth);
+
+impl Drop for Watching<'_> {
+    fn drop(&mut self) {
+        self.0.age.store(0, Ordering::Relaxed);
+        self.0.recent_age.store(0, Ordering::Relaxed);
     }
 }
 
@@ -237,6 +248,19 @@ mod tests {
         for (periods, expected) in cases {
             assert_eq!(health_after(periods), expected, "{periods:?}");
         }
+    }
+
+    #[test]
+    fn a_stall_does_not_outlive_the_watchdog() {
+        sim::run(1, |_| async {
+            let health = DiskHealth::default();
+            let _job = health.start_job();
+            let mut watchdog = Box::pin(health.run_watchdog(|| {}, || false));
+            assert!(time::timeout(Duration::from_secs(2), watchdog.as_mut()).await.is_err());
+            assert!(health.is_stalled());
+            drop(watchdog);
+            assert!(!health.is_slow());
+        });
     }
 
     #[test]
