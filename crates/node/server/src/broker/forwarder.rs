@@ -28,6 +28,8 @@ pub(crate) enum ForwardingError {
     Failed(ErrorCode),
     /// The controller does not know this version of the request.
     UnsupportedVersion,
+    /// This node stops, so the client must retry with another one.
+    Stopping,
 }
 
 impl Forwarder {
@@ -63,6 +65,7 @@ impl Forwarder {
                 }
                 Err(ForwardingError::Failed(code)) => out.reply(to, &request.error_response(to.version, code))?,
                 Err(ForwardingError::UnsupportedVersion) => return Err(UNSUPPORTED),
+                Err(ForwardingError::Stopping) => return Err(STOPPING),
             }
             Ok(out)
         }))
@@ -79,6 +82,7 @@ impl Forwarder {
             Ok(payload) => payload,
             Err(ForwardingError::Failed(code)) => return Ok(request.error_response(to.version, code)),
             Err(ForwardingError::UnsupportedVersion) => return Err(UNSUPPORTED),
+            Err(ForwardingError::Stopping) => return Err(STOPPING),
         };
         let response = decode::<R>(&payload, to.version);
         Ok(response.unwrap_or_else(|error| {
@@ -101,6 +105,7 @@ impl Forwarder {
                     Err(ForwardingError::Failed(ErrorCode::UNKNOWN_SERVER_ERROR))
                 }
             },
+            Err(ClientError::Closed) => Err(ForwardingError::Stopping),
             Err(ClientError::Timeout(_)) => Err(ForwardingError::Failed(ErrorCode::REQUEST_TIMED_OUT)),
             Err(error) => {
                 tracing::debug!(%error, "cannot forward a request to the controller");
@@ -143,5 +148,6 @@ fn decode<R: ErrorResponder>(payload: &Bytes, version: i16) -> Result<R::Respons
     R::Response::decode(&mut d, version)
 }
 
+const STOPPING: RequestError = RequestError::ByHandler("the node stopped while it forwarded a request");
 const UNSUPPORTED: RequestError =
     RequestError::ByHandler("the controller does not support this version of the request");
