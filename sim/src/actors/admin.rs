@@ -70,9 +70,9 @@ pub async fn run(world: World, mut link: Link, random: SimRandom) {
 async fn settle(world: &World, link: &mut Link, name: &str) {
     while world.topics.definite(name).is_none() {
         let faults = &world.swarm.faults;
-        time::sleep(match (faults.disk_full, faults.is_cluster) {
+        time::sleep(match (faults.disk_full || faults.hang, faults.is_cluster) {
             _ if faults.damage => SETTLED_AFTER_OUTAGE,
-            (true, _) => SETTLED_AFTER_FULL_DISK,
+            (true, _) => SETTLED_AFTER_BLOCKED_DISK,
             (false, true) => SETTLED_IN_CLUSTER_AFTER,
             (false, false) => SETTLED_AFTER,
         })
@@ -298,9 +298,9 @@ const SETTLED_AFTER: Duration = Duration::from_secs(5);
 /// The time to wait in a multi-node cluster until a request without a response can no longer take effect. The wait exceeds
 /// the longest network partition or process pause.
 const SETTLED_IN_CLUSTER_AFTER: Duration = Duration::from_secs(16);
-/// The time to wait for a request without a response in runs where a disk can fill up. While the controller's disk is full,
+/// The time to wait for a request without a response in runs where a disk can fill up or hang. While its disk does,
 /// the controller holds the request and responds to no client.
-const SETTLED_AFTER_FULL_DISK: Duration = Duration::from_secs(25);
+const SETTLED_AFTER_BLOCKED_DISK: Duration = Duration::from_secs(25);
 /// The time to wait for a request without a response in runs with outages. A broker keeps forwarding the request while the
 /// controllers stop and start one after another.
 const SETTLED_AFTER_OUTAGE: Duration = Duration::from_secs(65);
