@@ -44,7 +44,7 @@ struct Producer<'a> {
 }
 
 impl Producer<'_> {
-    /// Sends one batch. Returns its values, unless it needs an acknowledgement and got none.
+    /// Sends one batch. Returns the values that were sent, or `None` if the batch needs an acknowledgement and got none.
     async fn send(&mut self, acks: i16) -> Option<Vec<ValueId>> {
         let Self {
             world,
@@ -60,7 +60,8 @@ impl Producer<'_> {
         produce::record_outcome(world, self.link, key, call, &values, acks, outcome);
         match outcome {
             ProduceOutcome::Acked { .. } => world.counters.hit(Coverage::Acked),
-            ProduceOutcome::Unknown(_) if acks == 0 => world.counters.hit(Coverage::SentWithoutAcks),
+            ProduceOutcome::Unknown(Some(_)) if acks == 0 => return Some(Vec::new()),
+            ProduceOutcome::Unknown(None) if acks == 0 => world.counters.hit(Coverage::SentWithoutAcks),
             ProduceOutcome::Rejected(_) | ProduceOutcome::Unknown(_) => return None,
         }
         Some(values)

@@ -21,7 +21,7 @@ pub enum ProduceOutcome {
     },
     /// The node rejected the batch.
     Rejected(ErrorCode),
-    /// The batch may have been appended. Holds the error code if there was a response.
+    /// The batch may have been appended. Holds the error code if there was a response, or if an `acks=0` batch could not be sent.
     Unknown(Option<ErrorCode>),
 }
 
@@ -120,7 +120,7 @@ pub async fn call(
         world
             .verdict
             .trace(|| format!("produce {}-{partition} acks=0: {sent:?}", topic.name));
-        return ProduceOutcome::Unknown(None);
+        return ProduceOutcome::Unknown(sent.err().map(|_| ErrorCode::NETWORK_EXCEPTION));
     }
     let version = if by_name { FIRST_VERSION_WITH_IDS - 1 } else { NEWEST };
     let was_disk_hanging = world.phase.is_disk_hanging();
