@@ -1,9 +1,6 @@
 //! Paths of the project's files and of everything that is built or downloaded under `target`.
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
-
-static USES_GSSAPI: AtomicBool = AtomicBool::new(false);
 
 /// Returns the root directory of the project.
 pub(crate) fn project() -> PathBuf {
@@ -25,26 +22,11 @@ pub(crate) fn cache(name: &str) -> PathBuf {
 
 /// Returns the path of the binary under test.
 pub(crate) fn klamm() -> PathBuf {
-    let directory = if USES_GSSAPI.load(Ordering::Relaxed) {
-        gssapi_target()
-    } else {
-        target()
-    };
-    klamm_override().unwrap_or_else(|| directory.join("release/klamm"))
-}
-
-/// Selects whether the current case tests the build with the `gssapi` feature. A process runs one case at a time.
-pub(crate) fn select_gssapi(uses_gssapi: bool) {
-    USES_GSSAPI.store(uses_gssapi, Ordering::Relaxed);
-}
-
-/// Returns cargo's target directory for the build with the `gssapi` feature.
-pub(crate) fn gssapi_target() -> PathBuf {
-    target().join("variants/gssapi")
+    klamm_override().unwrap_or_else(|| target().join("release/klamm"))
 }
 
 /// Returns the binary that `KLAMM_COMPAT_BINARY` names. The path is absolute because cases change directories.
-pub(crate) fn klamm_override() -> Option<PathBuf> {
+fn klamm_override() -> Option<PathBuf> {
     std::path::absolute(std::env::var_os("KLAMM_COMPAT_BINARY")?).ok()
 }
 

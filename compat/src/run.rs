@@ -183,7 +183,6 @@ struct ImplementationRun<'a> {
 impl ImplementationRun<'_> {
     fn run(&mut self, case: &Case) -> Result<()> {
         case.tools(self.implementation).try_for_each(Tool::install)?;
-        layout::select_gssapi(case.required_tools.contains(&Tool::Kerberos));
         match case.steps {
             Steps::Scenario => {
                 let scenario = Scenario::read(case.name)?;

@@ -12,7 +12,6 @@ use crate::{command, target, test};
 pub(crate) enum Variant {
     /// The programs that run the compatibility cases, the benchmark and the Kubernetes check.
     Harness,
-    Gssapi,
     Portable,
 }
 
@@ -31,7 +30,6 @@ impl Variant {
     fn directory(self) -> PathBuf {
         target().join("variants").join(match self {
             Self::Harness => "harness",
-            Self::Gssapi => "gssapi",
             Self::Portable => "portable",
         })
     }

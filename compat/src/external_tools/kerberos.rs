@@ -10,18 +10,14 @@ use klamm_testkit::{Signal, send_signal};
 use super::{install_package, require};
 use crate::node::free_ports;
 use crate::program::Program;
-use crate::{layout, slot};
+use crate::slot;
 
 const REALM: &str = "TEST.KLAMM";
 
-/// Installs Kerberos and builds a second binary with the `gssapi` feature, which links the Kerberos library and changes no
-/// other behavior.
+/// Installs the KDC, its tools, and the SASL module for librdkafka.
 pub(super) fn install() -> Result<()> {
-    let lock = slot::lock(slot::INSTALLATION)?;
     require("krb5kdc", "krb5-kdc")?;
     require("kadmin.local", "krb5-admin-server")?;
-    require("krb5-config", "libkrb5-dev")?;
-    require("clang", "clang")?;
     require("kinit", "krb5-user")?;
     if !has_sasl_module()? {
         install_package(SASL_MODULE)?;
@@ -30,19 +26,6 @@ pub(super) fn install() -> Result<()> {
             "librdkafka has no GSSAPI; install it (Debian: apt-get install {SASL_MODULE})"
         );
     }
-    drop(lock);
-    if layout::klamm_override().is_some() {
-        // Skip the build. A user who supplies a different Klamm binary must build that binary with the `gssapi` feature.
-        return Ok(());
-    }
-    let build = ["build", "--release", "--package", "klamm", "--features", "gssapi"];
-    // Both builds share their compiled crates, but this one must not replace the binary that other slots run.
-    Program::new("cargo", &build)
-        .arguments(&["--target-dir", &layout::gssapi_target().display().to_string()])
-        .variable("CARGO_BUILD_BUILD_DIR", layout::target())
-        .directory(&layout::project())
-        .timeout(BUILD_TIMEOUT)
-        .run_checked()?;
     Ok(())
 }
 
@@ -152,8 +135,6 @@ impl Drop for Kerberos {
     }
 }
 
-/// The timeout for a full release build on a small machine.
-const BUILD_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3 * 3600);
 const SASL_MODULE: &str = "libsasl2-modules-gssapi-mit";
 const PROFILE: &str = "kdc.conf";
 const PROFILE_VARIABLE: &str = "KRB5_KDC_PROFILE";

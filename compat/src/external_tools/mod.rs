@@ -32,7 +32,7 @@ pub(crate) enum Tool {
     KafkaSuite,
     /// Debian's kcat, which uses librdkafka.
     Kcat,
-    /// A key distribution center, and a Klamm binary with GSSAPI support.
+    /// A key distribution center.
     Kerberos,
     /// Python's confluent-kafka from PyPI, which uses a newer librdkafka.
     ConfluentKafka,
@@ -66,7 +66,7 @@ impl Tool {
     /// Installs the tool unless it is already installed.
     pub(crate) fn install(self) -> Result<()> {
         // A build of Klamm takes too long to block the cases of other slots.
-        let is_build = matches!(self, Self::Kerberos | Self::PreviousKlamm);
+        let is_build = matches!(self, Self::PreviousKlamm);
         let _lock = (!is_build).then(|| slot::lock(slot::INSTALLATION)).transpose()?;
         let installed = match self {
             Self::ApacheKafka => apache_kafka::install(),

@@ -15,13 +15,11 @@ pub(super) enum Mode {
     Class,
     /// The class changes JVM-wide settings, so no other class may run in its JVM at the same time.
     Alone,
-    /// Like `Alone`, and the nodes need the `gssapi` feature.
-    Kerberos,
 }
 
 impl Mode {
     pub(super) fn runs_alone(self) -> bool {
-        matches!(self, Self::Alone | Self::Kerberos)
+        self == Self::Alone
     }
 }
 
@@ -51,8 +49,7 @@ impl TestClass {
             Some("method") => Mode::Method,
             Some("class") => Mode::Class,
             Some("alone") => Mode::Alone,
-            Some("kerberos") => Mode::Kerberos,
-            _ => bail!("the mode must be method, class, alone or kerberos"),
+            _ => bail!("the mode must be method, class or alone"),
         };
         let excluded = words.iter().filter_map(|word| word.strip_prefix('-'));
         Ok(Self {

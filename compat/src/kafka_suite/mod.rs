@@ -14,12 +14,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 
-use self::class_list::{Mode, TestClass};
+use self::class_list::TestClass;
 use self::expected_failures::{CATEGORIES, ExpectedFailures};
 use self::jvm::Jvm;
 use self::results::{TestRun, Verdict};
 use crate::case::CaseContext;
-use crate::external_tools::Tool;
 use crate::external_tools::kafka_suite::RELEASES;
 use crate::layout;
 
@@ -32,10 +31,6 @@ const RETRY_DIRECTORY: &str = "retry";
 pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
     let expected = ExpectedFailures::read()?;
     let selection = select(context.options.short, &expected)?;
-    if selection.values().flatten().any(|class| class.mode == Mode::Kerberos) {
-        Tool::Kerberos.install()?;
-        layout::select_gssapi(true);
-    }
     let output = output_directory()?;
     let mut runs = Vec::new();
     let mut retried = 0;

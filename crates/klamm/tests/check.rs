@@ -424,14 +424,18 @@ fn logging_problems_are_warnings_and_a_jvm_option_is_listed_once() {
 }
 
 #[test]
-#[cfg(not(feature = "gssapi"))]
-fn a_build_without_kerberos_is_reported_together_with_a_jaas_error() {
+#[cfg(target_os = "linux")]
+fn an_unusable_kerberos_library_is_reported_together_with_a_jaas_error() {
     let node = TestNode::formatted();
     let listener = node
         .broken_listener()
         .replace("SECURE:SASL_SSL", "SECURE:SASL_PLAINTEXT");
     node.configure(&format!("{listener}sasl.enabled.mechanisms=GSSAPI"));
-    report(&mut node.check(), &["SECURE", "GSSAPI is not in this build"]);
+    fs::write(node.path("libgssapi_krb5.so.2"), "").unwrap();
+    report(
+        node.check().env("LD_LIBRARY_PATH", node.path("")),
+        &["SECURE", "Install the package libgssapi-krb5-2"],
+    );
 }
 
 #[test]

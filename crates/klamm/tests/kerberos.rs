@@ -1,6 +1,6 @@
 //! Tests how Kerberos authentication fails when the system's Kerberos library gets no response from the key distribution
 //! center.
-#![cfg(feature = "gssapi")]
+#![cfg(target_os = "linux")]
 
 use std::net::TcpListener;
 

@@ -33,7 +33,7 @@ pub(super) enum Group {
     Storage,
     /// A selection of Apache Kafka's own tests
     Suite,
-    /// The fuzz targets, and the `gssapi` feature with the Kerberos cases
+    /// The fuzz targets
     Builds,
     /// Every case that is in no other group, except for those that only a release check runs
     Remaining,
@@ -89,6 +89,7 @@ const SERIAL: &[Case] = &[
     ("runbooks", DEFAULT, Safety),
     ("rolling-swap", DEFAULT, Safety),
     ("older-release-swap", KAFKA_3, Safety),
+    ("kerberos", DEFAULT, Security),
     ("rolling-secured-swap", DEFAULT, Security),
     ("quorum-one-of-three", NEWEST, Storage),
     (KAFKA_SUITE, DEFAULT, Suite),
@@ -117,9 +118,6 @@ const CI_SUITE_CLASSES: [&str; 10] = [
 const EXPERIMENTS: [&str; 4] = ["gray-failures", "history-", "false-alarms-", "bulk-load"];
 /// The case that builds the previous release. It is a separate part of the release check.
 const UPGRADE: &str = "rolling-upgrade";
-
-/// Cases that need a node with the `gssapi` feature.
-const KERBEROS: &str = "kerberos";
 
 const KAFKA_SUITE: &str = "kafka-suite";
 const DAMAGE: &str = "damage";
@@ -278,8 +276,7 @@ impl Selection<'_> {
 
 /// Returns the cases that no table selects.
 fn unlisted_cases(catalog: &str) -> impl Iterator<Item = &str> {
-    let is_listed =
-        |name: &str| name.contains(KERBEROS) || CONCURRENT.iter().chain(SERIAL).any(|case| name.contains(case.0));
+    let is_listed = |name: &str| CONCURRENT.iter().chain(SERIAL).any(|case| name.contains(case.0));
     catalog.lines().filter(move |name| !is_listed(name))
 }
 
@@ -346,12 +343,6 @@ pub(super) fn run_all(steps: &mut Steps, against: Against, version: &str) -> Res
         });
     }
     Ok(())
-}
-
-pub(super) fn kerberos(binary: &Path) -> Command {
-    let mut harness = short(DEFAULT, binary);
-    harness.arg(KERBEROS);
-    harness
 }
 
 fn short(version: &str, node: &Path) -> Command {

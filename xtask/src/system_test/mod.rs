@@ -5,7 +5,6 @@
 
 mod cases;
 mod deny;
-mod gssapi;
 
 use std::path::Path;
 
@@ -62,9 +61,8 @@ fn run_steps(steps: &mut Steps, scope: Scope<'_>, options: &Options) -> Result<(
     }
     if scope.includes(Group::Builds) {
         steps.attempt("fuzz targets", fuzz::check);
-        check_gssapi(steps);
     } else {
-        steps.skip("fuzz targets and gssapi");
+        steps.skip("fuzz targets");
     }
     if let Some(simulator) = simulator {
         steps.attempt("wait for the simulator's 200 seeds", || simulator.finish());
@@ -85,7 +83,6 @@ pub(crate) fn run_short_cases(steps: &mut Steps, node: &Path) -> Result<()> {
     selection.run(steps);
     selection.run_remaining(steps)?;
     steps.attempt("wait for clippy", || clippy.finish());
-    check_gssapi(steps);
     steps.attempt("wait for the simulator's build", || simulator.finish());
     Ok(())
 }
@@ -100,7 +97,6 @@ pub(crate) fn run_for_release(steps: &mut Steps) -> Result<()> {
         Selection { scope, node }.install()
     })?;
     run_common_checks(steps, node);
-    check_gssapi(steps);
     steps.attempt("bench --short", || bench::measure(&["--short"]));
     Ok(())
 }
@@ -110,15 +106,6 @@ fn run_common_checks(steps: &mut Steps, node: &Path) {
     steps.attempt("cargo-deny", deny::run);
     steps.attempt("the documented commands, with the real cargo", documents);
     steps.attempt("other hosts, kernels and file systems", || hosts(node));
-}
-
-fn check_gssapi(steps: &mut Steps) {
-    steps.attempt("gssapi", || {
-        // The build needs the Kerberos headers and libclang, which the case installs.
-        command::execute(cases::kerberos(&gssapi::binary()).arg("--install"))?;
-        gssapi::check()?;
-        command::execute(&mut cases::kerberos(&gssapi::binary()))
-    });
 }
 
 /// Runs the full form of every compatibility case, with each of these versions of Apache Kafka.

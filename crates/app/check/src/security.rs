@@ -31,7 +31,7 @@ pub(super) async fn check(
                 report.obstacle(Area::Security, error, SASL_REMEDY);
                 // A listener that fails to load has no Kerberos identity for `check_kerberos` to reject.
                 if uses_gssapi(config, name)
-                    && let Err(error) = klamm_gssapi::check_built_in()
+                    && let Err(error) = klamm_gssapi::check_library()
                 {
                     report.obstacle(Area::Security, error, KERBEROS_REMEDY);
                 }
@@ -111,5 +111,5 @@ fn remedy(error: &SecurityError) -> &'static str {
 }
 
 const KERBEROS_REMEDY: &str =
-    "Use a Kerberos build of Klamm with a readable keytab, or remove GSSAPI from sasl.enabled.mechanisms.";
+    "Provide the Kerberos library and a readable keytab, or remove GSSAPI from sasl.enabled.mechanisms.";
 const SASL_REMEDY: &str = "Correct the listener's JAAS entry or its sasl.* settings. See 'Security' in the manual.";

@@ -9,6 +9,7 @@ mod bundle;
 mod clock;
 mod disk;
 mod disk_threads;
+pub mod gssapi;
 mod idle_clock;
 mod log_rate_limiter;
 mod memory_file;

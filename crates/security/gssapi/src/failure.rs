@@ -3,25 +3,21 @@
 //!
 //! The library quotes names from tickets that it could not decrypt, so its messages contain untrusted input.
 
+use klamm_io::gssapi::CallError;
 use klamm_sasl::ContextError;
 
 /// A failed library call.
-pub(crate) struct Failure {
-    /// A Kerberos or operating system error code.
-    pub(crate) minor: i32,
-    pub(crate) is_duplicate: bool,
-    pub(crate) text: String,
-}
+pub(crate) struct Failure(pub(crate) CallError);
 
 impl Failure {
     /// Converts a failure that occurred while processing the peer's token.
     pub(crate) fn to_token_error(&self) -> ContextError {
-        if FILE_ERRORS.contains(&self.minor) {
+        if FILE_ERRORS.contains(&self.0.minor) {
             return self.to_local_file_error();
         }
         ContextError {
             reason: self.message(),
-            is_transient: self.is_duplicate || TRANSIENT_ERRORS.contains(&self.code()),
+            is_transient: self.0.is_duplicate || TRANSIENT_ERRORS.contains(&self.code()),
         }
     }
 
@@ -57,10 +53,11 @@ impl Failure {
     /// Returns the message, truncated and on one line.
     pub(crate) fn message(&self) -> String {
         let detail = self
+            .0
             .text
             .strip_prefix(GENERIC_PREFIX)
             .and_then(|rest| rest.strip_suffix(')'));
-        let text = detail.unwrap_or(&self.text).trim_end_matches(NO_DETAIL);
+        let text = detail.unwrap_or(&self.0.text).trim_end_matches(NO_DETAIL);
         let printable = text
             .chars()
             .map(|character| if character.is_control() { '?' } else { character });
@@ -68,7 +65,7 @@ impl Failure {
     }
 
     fn code(&self) -> i64 {
-        i64::from(self.minor) - KERBEROS_ERROR_BASE
+        i64::from(self.0.minor) - KERBEROS_ERROR_BASE
     }
 }
 
@@ -102,11 +99,11 @@ mod tests {
     use super::*;
 
     fn failure(minor: i32, detail: &str) -> Failure {
-        Failure {
+        Failure(CallError {
             minor,
             is_duplicate: false,
             text: format!("{GENERIC_PREFIX}{detail})"),
-        }
+        })
     }
 
     #[test]

@@ -1,193 +1,147 @@
-//! Implements security contexts with the system's Kerberos library, through a safe Rust binding.
+//! Implements security contexts with the system's Kerberos library.
 
 use std::collections::BTreeMap;
-use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
+use klamm_io::gssapi::{CallError, Context, Library};
 use klamm_sasl::{ContextError, ContextStep, KerberosLogin, SecurityContext};
-use libgssapi::context::{ClientCtx, CtxFlags, SecurityContext as Context, ServerCtx};
-use libgssapi::credential::{Cred, CredUsage};
-use libgssapi::error::{Error, MajorFlags};
-use libgssapi::name::Name;
-use libgssapi::oid::{GSS_MECH_KRB5, GSS_NT_HOSTBASED_SERVICE, GSS_NT_KRB5_PRINCIPAL, OidSet};
-use libgssapi::util::Buf;
 use parking_lot::Mutex;
 
 use crate::error::GssapiError;
 use crate::failure::{Failure, is_kerberos_token};
 
-pub(crate) fn check_built_in() -> Result<(), GssapiError> {
-    Ok(())
+/// Fails if the system's Kerberos library cannot be loaded.
+pub fn check_library() -> Result<(), GssapiError> {
+    load().map(drop)
 }
 
 /// Checks that the keytab has a key for this server.
 pub(crate) fn check_keytab(server: &KerberosLogin) -> Result<(), GssapiError> {
-    let credential = credentials(server.principal.as_deref(), CredUsage::Accept);
-    credential.map(drop).map_err(|error| {
+    load()?.accept(server.principal.as_deref()).map(drop).map_err(|error| {
         let principal = server.principal.as_deref().unwrap_or("any principal");
-        let reason = failure(error).message();
+        let reason = Failure(error).message();
         GssapiError(format!("GSSAPI cannot accept clients as {principal}: {reason}"))
     })
 }
 
 /// Creates the server-side context for authenticating one client.
 pub fn accept(login: &KerberosLogin) -> Box<dyn SecurityContext> {
-    Box::new(LibraryContext::new(Acceptor {
-        principal: login.principal.clone(),
-    }))
+    Box::new(LibraryContext::new(login, None))
 }
 
 /// Creates a client-side context for authenticating to the server on `host`.
 pub fn initiate(login: &KerberosLogin, host: &str) -> Box<dyn SecurityContext> {
-    Box::new(LibraryContext::new(Initiator {
-        principal: login.principal.clone(),
-        keytab: login.keytab.clone(),
-        server: format!("{}@{host}", login.service),
-    }))
+    Box::new(LibraryContext::new(login, Some(format!("{}@{host}", login.service))))
 }
 
 /// Returns the default realm, or an empty string if none is configured.
 pub fn default_realm() -> String {
-    let name = Name::new(b"name", Some(GSS_NT_KRB5_PRINCIPAL));
-    let principal = name.and_then(|name| name.canonicalize(Some(GSS_MECH_KRB5))?.display_name());
-    let principal = principal.map(|name| String::from_utf8_lossy(&name).into_owned());
-    let realm = principal.ok().and_then(|name| Some(name.split_once('@')?.1.to_owned()));
+    let principal = load().ok().and_then(|library| library.qualify_principal("name").ok());
+    let realm = principal.and_then(|name| Some(String::from_utf8_lossy(&name).split_once('@')?.1.to_owned()));
     realm.unwrap_or_default()
 }
 
 /// One side of an exchange. The context is created with the first token, because that is when the library reads its files.
 #[derive(Debug)]
-struct LibraryContext<S: Side> {
-    side: S,
-    /// The library's security context. The context is never shared between threads; the mutex exists only to make this type
-    /// `Sync`.
-    context: Option<Mutex<S::Context>>,
-}
-
-/// The behavior that differs between client and server.
-trait Side: Debug + Send + Sync {
-    type Context: Context + Debug + Send;
-
-    /// Creates the context and processes the first token.
-    fn start(&self, token: &[u8]) -> Result<(Self::Context, Option<Buf>), ContextError>;
-
-    /// Processes the peer's token and returns the next token to send.
-    fn step(context: &mut Self::Context, token: &[u8]) -> Result<Option<Buf>, Error>;
-}
-
-#[derive(Debug)]
-struct Acceptor {
-    principal: Option<String>,
-}
-
-#[derive(Debug)]
-struct Initiator {
+struct LibraryContext {
     principal: Option<String>,
     keytab: Option<String>,
-    server: String,
+    /// The server to authenticate to, or `None` on the server.
+    server: Option<String>,
+    context: Option<Context>,
 }
 
-impl Side for Acceptor {
-    type Context = ServerCtx;
+impl LibraryContext {
+    fn new(login: &KerberosLogin, server: Option<String>) -> Self {
+        Self {
+            principal: login.principal.clone(),
+            keytab: login.keytab.clone(),
+            server,
+            context: None,
+        }
+    }
 
-    fn start(&self, token: &[u8]) -> Result<(ServerCtx, Option<Buf>), ContextError> {
+    /// Creates the context, and processes the first token.
+    fn start(&self, token: &[u8]) -> Result<(Context, Vec<u8>), ContextError> {
+        let library = load().map_err(|error| rejected(&error.0))?;
+        match &self.server {
+            Some(server) => self.start_client(library, server, token),
+            None => self.start_server(library, token),
+        }
+    }
+
+    fn start_server(&self, library: Library, token: &[u8]) -> Result<(Context, Vec<u8>), ContextError> {
         if !is_kerberos_token(token) {
             return Err(rejected("the client's first token is not a Kerberos 5 token"));
         }
-        let credential = credentials(self.principal.as_deref(), CredUsage::Accept);
-        let mut context = ServerCtx::new(Some(credential.map_err(|error| failure(error).to_local_file_error())?));
-        let response = Self::step(&mut context, token).map_err(token_error)?;
+        let context = library.accept(self.principal.as_deref());
+        let mut context = context.map_err(|error| Failure(error).to_local_file_error())?;
+        let response = context.step(token).map_err(token_error)?;
         Ok((context, response))
     }
 
-    fn step(context: &mut ServerCtx, token: &[u8]) -> Result<Option<Buf>, Error> {
-        context.step(token, None)
-    }
-}
-
-impl Side for Initiator {
-    type Context = ClientCtx;
-
-    fn start(&self, token: &[u8]) -> Result<(ClientCtx, Option<Buf>), ContextError> {
-        let ticket_lock = TICKET_LOCKS.lock().entry(self.server.clone()).or_default().clone();
+    fn start_client(&self, library: Library, server: &str, token: &[u8]) -> Result<(Context, Vec<u8>), ContextError> {
+        let ticket_lock = TICKET_LOCKS.lock().entry(server.to_owned()).or_default().clone();
         let Some(_guard) = ticket_lock.try_lock_for(TICKET_LOCK_TIMEOUT) else {
             return Err(ContextError {
-                reason: format!("the KDC has not responded yet to a ticket request for {}", self.server),
+                reason: format!("the KDC has not responded yet to a ticket request for {server}"),
                 is_transient: true,
             });
         };
         let principal = self.principal.as_deref();
-        let keytab = self.keytab.as_deref();
-        let credential = credentials(principal, CredUsage::Initiate);
-        let credential = credential.map_err(|error| failure(error).to_ticket_error(principal, keytab))?;
-        let server = Name::new(self.server.as_bytes(), Some(GSS_NT_HOSTBASED_SERVICE)).map_err(token_error)?;
-        // Require mutual authentication.
-        let flags = CtxFlags::GSS_C_MUTUAL_FLAG | CtxFlags::GSS_C_INTEG_FLAG;
-        let mut context = ClientCtx::new(Some(credential), server, flags, Some(GSS_MECH_KRB5));
-        let first = Self::step(&mut context, token).map_err(|error| {
-            rejected(&format!(
-                "cannot obtain a ticket for {}: {}",
-                self.server,
-                failure(error).message()
-            ))
+        let context = library.initiate(principal, server);
+        let mut context = context.map_err(|error| Failure(error).to_ticket_error(principal, self.keytab.as_deref()))?;
+        let first = context.step(token).map_err(|error| {
+            let reason = Failure(error).message();
+            rejected(&format!("cannot obtain a ticket for {server}: {reason}"))
         })?;
         Ok((context, first))
     }
 
-    fn step(context: &mut ClientCtx, token: &[u8]) -> Result<Option<Buf>, Error> {
-        context.step(Some(token).filter(|token| !token.is_empty()), None)
+    fn established_context(&mut self) -> Result<&mut Context, ContextError> {
+        let context = self.context.as_mut().filter(|context| context.is_established());
+        context.ok_or_else(|| rejected("the security context is not established"))
     }
 }
 
-impl<S: Side> LibraryContext<S> {
-    fn new(side: S) -> Self {
-        Self { side, context: None }
-    }
-
-    fn started_context(&mut self) -> Result<&mut S::Context, ContextError> {
-        let context = self.context.as_mut().map(Mutex::get_mut);
-        context.ok_or_else(|| rejected("no token was received yet"))
-    }
-}
-
-impl<S: Side> SecurityContext for LibraryContext<S> {
+impl SecurityContext for LibraryContext {
     fn step(&mut self, token: &[u8]) -> Result<ContextStep, ContextError> {
         let response = match &mut self.context {
-            Some(context) => S::step(context.get_mut(), token).map_err(token_error)?,
+            Some(context) => context.step(token).map_err(token_error)?,
             None => {
-                let (context, response) = self.side.start(token)?;
-                self.context = Some(Mutex::new(context));
+                let (context, response) = self.start(token)?;
+                self.context = Some(context);
                 response
             }
         };
         Ok(ContextStep {
-            token: response.map_or_else(Vec::new, |response| response.to_vec()),
-            is_established: self.started_context()?.is_complete(),
+            token: response,
+            is_established: self.context.as_ref().is_some_and(Context::is_established),
         })
     }
 
     fn wrap(&mut self, message: &[u8]) -> Result<Vec<u8>, ContextError> {
-        let wrapped = self.started_context()?.wrap(false, message);
-        wrapped.map(|wrapped| wrapped.to_vec()).map_err(token_error)
+        self.established_context()?.wrap(message).map_err(token_error)
     }
 
     fn unwrap(&mut self, message: &[u8]) -> Result<Vec<u8>, ContextError> {
-        let message = self.started_context()?.unwrap(message);
-        message.map(|message| message.to_vec()).map_err(token_error)
+        self.established_context()?.unwrap(message).map_err(token_error)
     }
 
     fn initiator(&mut self) -> Result<String, ContextError> {
-        let name = self.started_context()?.source_name().map_err(token_error)?;
-        let display_name = name.display_name().map_err(token_error)?;
-        String::from_utf8(display_name.to_vec()).map_err(|_| rejected("the principal's name is not UTF-8"))
+        let name = self.established_context()?.initiator().map_err(token_error)?;
+        String::from_utf8(name).map_err(|_| rejected("the principal's name is not UTF-8"))
     }
 }
 
-fn credentials(principal: Option<&str>, usage: CredUsage) -> Result<Cred, Error> {
-    let name = principal.map(|principal| Name::new(principal.as_bytes(), Some(GSS_NT_KRB5_PRINCIPAL)));
-    let kerberos = OidSet::singleton(GSS_MECH_KRB5)?;
-    Cred::acquire(name.transpose()?.as_ref(), None::<Duration>, usage, Some(&kerberos))
+fn load() -> Result<Library, GssapiError> {
+    Library::load().map_err(|reason| {
+        GssapiError(format!(
+            "SASL mechanism GSSAPI needs the MIT Kerberos library, which cannot be loaded: {reason}. Install the package \
+             libgssapi-krb5-2 (Debian, Ubuntu) or krb5-libs (Red Hat)"
+        ))
+    })
 }
 
 fn rejected(reason: &str) -> ContextError {
@@ -197,17 +151,8 @@ fn rejected(reason: &str) -> ContextError {
     }
 }
 
-fn token_error(error: Error) -> ContextError {
-    failure(error).to_token_error()
-}
-
-/// Converts a library error. Call it on the thread of the failed call, because the details are thread-local.
-fn failure(error: Error) -> Failure {
-    Failure {
-        minor: error.minor.cast_signed(),
-        is_duplicate: error.major.contains(MajorFlags::GSS_S_DUPLICATE_TOKEN),
-        text: error.to_string(),
-    }
+fn token_error(error: CallError) -> ContextError {
+    Failure(error).to_token_error()
 }
 
 /// One lock per target server, so that only one exchange at a time requests a ticket for that server. An unresponsive key

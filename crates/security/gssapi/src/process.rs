@@ -14,11 +14,6 @@ use klamm_sasl::{KerberosLogin, library_variables};
 use crate::error::GssapiError;
 use crate::{keytab, library};
 
-/// Fails if this build of Klamm has no Kerberos library.
-pub fn check_built_in() -> Result<(), GssapiError> {
-    library::check_built_in()
-}
-
 /// Checks, as far as possible in advance, that the given Kerberos identities can authenticate. This function may re-execute
 /// the program, so call it before locking a file or reading any input.
 pub fn prepare(
@@ -29,7 +24,7 @@ pub fn prepare(
     if servers.is_empty() && clients.is_empty() {
         return Ok(());
     }
-    library::check_built_in()?;
+    library::check_library()?;
     let variables = missing_variables(environment, servers, clients)?;
     if !variables.is_empty() {
         return Err(re_execute(&variables));
@@ -43,7 +38,7 @@ pub fn check_for_next_start(
     servers: &[&KerberosLogin],
     clients: &[&KerberosLogin],
 ) -> Result<(), GssapiError> {
-    library::check_built_in()?;
+    library::check_library()?;
     let variables = missing_variables(&io.environment, servers, clients)?;
     servers
         .iter()
