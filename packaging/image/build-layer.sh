@@ -18,7 +18,8 @@ root=$work/root
 # The programs and the libraries that they load. Their other dependencies are needed only by installation scripts, which do not run.
 packages=(base-files bash busybox ca-certificates coreutils libc-bin netcat-openbsd openssl procps tini
   gcc-12-base libbsd0 libc6 libcap2 libgcc-s1 libgcrypt20 libgpg-error0 liblz4-1 liblzma5 libmd0 libncursesw6 libproc2-0
-  libssl3 libsystemd0 libtinfo6 libzstd1)
+  libssl3 libsystemd0 libtinfo6 libzstd1
+  libcom-err2 libgssapi-krb5-2 libk5crypto3 libkeyutils1 libkrb5-3 libkrb5support0)
 applets='[ awk base64 basename cat chgrp chmod chown cmp cp cut date dd df diff dirname du echo egrep env expr false fgrep find
   grep gunzip gzip head hostname id less ln ls md5sum mkdir mkfifo mktemp more mv netstat nproc nslookup od paste printf pwd
   readlink realpath rm rmdir sed seq sha256sum sleep sort stat sync tail tar tee test touch tr true uname uniq vi wc wget
@@ -96,6 +97,8 @@ install_klamm() {
     cd "$root"
     mkdir -p "${writable[@]}" etc/kafka/secrets mnt/shared/config opt/kafka/logs var/lib/kafka/data
     chmod -R g+w "${writable[@]}"
+    # The working directory is that of Confluent's image. Commands for apache/kafka use paths that are relative to the root.
+    ln -s ../../{etc,mnt,opt,usr,var} home/appuser
   )
 }
 

@@ -67,6 +67,28 @@ def test_the_image_is_at_most_60_mb() -> None:
     assert IMAGE_FILE.stat().st_size <= 60_000_000
 
 
+def test_paths_relative_to_the_root_work_as_in_apache_kafka(image: str) -> None:
+    container = start(image)
+    container.wait_for_log()
+    command = ["./opt/kafka/bin/kafka-topics.sh", "--bootstrap-server", SERVERS, "--create", "--topic", "t"]
+    assert "Created topic t" in run("podman", "exec", container.id, *command).stdout
+
+
+def test_the_image_has_the_kerberos_library(image: str) -> None:
+    login = 'com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true keyTab="/missing" principal="kafka/b@R";'
+    container = start(
+        image,
+        KAFKA_LISTENER_SECURITY_PROTOCOL_MAP="CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SECURE:SASL_PLAINTEXT",
+        KAFKA_LISTENERS="PLAINTEXT://broker:29092,CONTROLLER://broker:29093,SECURE://broker:9092",
+        KAFKA_ADVERTISED_LISTENERS="PLAINTEXT://broker:29092,SECURE://broker:9092",
+        KAFKA_SASL_KERBEROS_SERVICE_NAME="kafka",
+        KAFKA_LISTENER_NAME_SECURE_GSSAPI_SASL_JAAS_CONFIG=login,
+    )
+    assert container.wait_for_exit() == 1
+    # Only the library reads the keytab.
+    assert "GSSAPI cannot accept clients as kafka/b@R" in container.log()
+
+
 def test_the_image_is_ready_within_half_a_second(image: str) -> None:
     def parse(timestamp: str) -> datetime:
         return datetime.fromisoformat(re.sub(r"(\.\d{6})\d*", r"\1", timestamp))
