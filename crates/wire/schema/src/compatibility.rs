@@ -29,6 +29,10 @@ impl Budget {
         Self { steps_left: steps }
     }
 
+    pub fn steps_left(&self) -> usize {
+        self.steps_left
+    }
+
     /// Consumes `steps`, or fails with [`SchemaError::TooComplex`] if fewer are left.
     pub fn spend(&mut self, steps: usize) -> Result<(), SchemaError> {
         let left = self.steps_left.checked_sub(steps);

@@ -9,7 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
-use crate::limits::{DEPTH_MAX, JSON_BYTES_MAX, too_deep};
+use crate::limits::{JSON_BYTES_MAX, PAYLOAD_DEPTH_MAX, too_deep};
 
 pub struct JsonWriter {
     text: String,
@@ -84,8 +84,8 @@ impl JsonWriter {
 
     /// Starts an object or array with `bracket`.
     pub fn open(&mut self, bracket: char) -> WriteResult {
-        if self.depth == DEPTH_MAX {
-            return Err(too_deep());
+        if self.depth == PAYLOAD_DEPTH_MAX {
+            return Err(too_deep(PAYLOAD_DEPTH_MAX));
         }
         self.literal(bracket)?;
         self.depth += 1;

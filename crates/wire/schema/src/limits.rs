@@ -6,8 +6,12 @@ use crate::SchemaError;
 pub const SCHEMA_BYTES_MAX: usize = 8 << 20;
 /// The maximum number of direct and indirect references of a schema.
 pub const REFERENCES_MAX: usize = 1000;
-/// The maximum nesting of the types in a schema, and of the values in a payload.
+/// The maximum nesting of the types in a schema.
 pub const DEPTH_MAX: usize = 64;
+/// The maximum nesting of the records, arrays and maps in a payload. A recursive type nests deeper than its schema.
+pub const PAYLOAD_DEPTH_MAX: usize = 256;
+/// The maximum nesting of Protobuf messages, which is the default limit of Google's parsers.
+pub const MESSAGE_DEPTH_MAX: usize = 100;
 /// The maximum length of a qualified type name. Nested names repeat it, so a long name would multiply a schema's memory.
 pub const NAME_BYTES_MAX: usize = 1024;
 /// The size of the default [`Budget`](crate::Budget).
@@ -24,7 +28,7 @@ pub(crate) fn check_name_length(bytes: usize) -> Result<(), SchemaError> {
     Ok(())
 }
 
-/// Returns the reason for rejecting a schema or payload that exceeds [`DEPTH_MAX`].
-pub(crate) fn too_deep() -> String {
-    format!("it is nested more than {DEPTH_MAX} levels deep")
+/// Returns the reason for rejecting a schema or payload that exceeds a limit on nesting.
+pub(crate) fn too_deep(depth_max: usize) -> String {
+    format!("it is nested more than {depth_max} levels deep")
 }

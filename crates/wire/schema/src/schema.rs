@@ -108,6 +108,22 @@ impl Schema {
         self.format().record_name(self.payload(envelope)?).map_err(PayloadError)
     }
 
+    /// Returns every name that [`Self::record_name`] can return.
+    pub fn record_names(&self) -> Vec<String> {
+        match &self.parsed {
+            Parsed::Protobuf(schema) => schema.message_names(),
+            _ => Vec::from_iter(self.name().map(Cow::into_owned)),
+        }
+    }
+
+    /// Describes the invalid names, unions and defaults of an Avro schema that was parsed leniently.
+    pub fn find_avro_violations(&self) -> Result<Vec<String>, SchemaError> {
+        match &self.parsed {
+            Parsed::Avro(schema) => schema.find_violations(),
+            _ => Ok(Vec::new()),
+        }
+    }
+
     /// Checks that a payload conforms to this schema, without converting it.
     pub fn validate(&self, envelope: &Envelope<'_>) -> Result<(), PayloadError> {
         self.format().validate(self.payload(envelope)?).map_err(PayloadError)

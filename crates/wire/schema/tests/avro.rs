@@ -11,6 +11,27 @@ const DURATION: &str = "{'type':'fixed','name':'D','size':12,'logicalType':'dura
 const SIDE: &str = "{'type':'enum','name':'Side','symbols':['L','R']}";
 
 #[test]
+fn a_top_level_decimal_may_lack_its_length() {
+    for (bytes, expected) in [
+        (&[4, 0x30, 0x39][..], "'123.45'"),
+        (&[0x30, 0x39], "'123.45'"),
+        (&[0], "'0.00'"),
+        (&[0xff], "'-0.01'"),
+    ] {
+        assert_eq!(decode(&strict(DECIMAL), bytes).unwrap(), expected);
+    }
+}
+
+#[test]
+fn a_tree_may_be_deeper_than_a_schema() {
+    let tree = record("Tree", &["{'type':'array','items':'Tree'}"]);
+    for levels in [35, 128] {
+        let json = "{'f0': [".repeat(levels) + &"]}".repeat(levels);
+        assert_eq!(decode(&strict(&tree), &encode(&tree, &json).unwrap()).unwrap(), json);
+    }
+}
+
+#[test]
 fn referenced_types_are_found_by_their_own_names() {
     let first = record("a.First", &[SIDE]);
     let second = record("a.Second", &[SIDE, "'First'"]);
@@ -134,7 +155,7 @@ fn schemas_above_the_limits_are_rejected() {
 fn payloads_and_json_convert_in_both_directions() {
     let wide = "{'type':'fixed','name':'Wide','size':28,'logicalType':'decimal','precision':65,'scale':30}";
     let list = record("List", &["['null','List']"]);
-    let deepest = format!("{}null{}", "{'f0': ".repeat(64), "}".repeat(64));
+    let deepest = format!("{}null{}", "{'f0': ".repeat(256), "}".repeat(256));
     let cases: &[(&str, &[u8], &str)] = &[
         ("'bytes'", b"plain", "'cGxhaW4='"),
         ("'float'", &0.1_f32.to_le_bytes(), "0.1"),
@@ -161,7 +182,7 @@ fn payloads_and_json_convert_in_both_directions() {
             &[1, 0, 0, 0, 2, 0, 0, 0, 3, 0, 0, 0],
             "{'months': 1, 'days': 2, 'milliseconds': 3}",
         ),
-        (&list, &[vec![2; 63], vec![0]].concat(), &deepest),
+        (&list, &[vec![2; 255], vec![0]].concat(), &deepest),
     ];
     for (text, bytes, json) in cases {
         assert_eq!(decode(&strict(text), bytes).unwrap(), *json);
@@ -248,11 +269,11 @@ fn corrupt_payloads_are_rejected() {
         ("{'type':'array','items':'null'}", &huge, "too many values"),
         (&flags, &[1, 2, 1, 2, 7, 0], "neither 0 nor 1 at f0.1"),
         (&flags, &[1, 4, 1, 0], "declared size"),
-        (&record("R", &["'R'"]), &[], "nested more than 64 levels"),
+        (&record("R", &["'R'"]), &[], "nested more than 256 levels"),
         (
             &record("R", &["['null','R']"]),
             &[2; 10_000],
-            "nested more than 64 levels",
+            "nested more than 256 levels",
         ),
     ];
     for (text, bytes, expected) in cases {

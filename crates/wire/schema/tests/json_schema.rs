@@ -36,6 +36,63 @@ fn chain(length: usize, link: fn(Value) -> Value) -> Value {
 }
 
 #[test]
+fn patterns_may_use_the_lenient_syntax_of_the_serializers() {
+    for (pattern, valid, invalid) in [
+        (r"^[\w-.]+$", "a-b.c", "a/b"),
+        (r"^[.-\d]+$", "1-2.3", "1/2"),
+        (r"^(?!x)[\p{L}-_]+\@\é$", "ä-_@é", "x@é"),
+        (r"^\<a\>\Z", "<a>", "a"),
+        (r"^{a}b{2}$", "{a}bb", "{a}b{2}"),
+        (r"^\Qa.[\E\d-\d$", "a.[1-2", "ax[1-2"),
+        (r"^[\\w-z\]]$", "x", "-"),
+    ] {
+        let text = json!({"pattern": pattern}).to_string();
+        let schema = Schema::parse(SchemaType::Json, &text, &[], Strictness::Lenient).unwrap();
+        assert_eq!(validate(&schema, json!(valid)), Ok(()), "{pattern}");
+        assert!(
+            validate(&schema, json!(invalid))
+                .unwrap_err()
+                .contains("does not match"),
+            "{pattern}"
+        );
+    }
+}
+
+#[test]
+fn the_meta_schemas_need_no_reference() {
+    for address in [
+        "http://json-schema.org/draft-04",
+        "https://json-schema.org/draft-06",
+        "http://json-schema.org/draft-07",
+    ] {
+        let schema = json!({"properties": {"form": {"$ref": format!("{address}/schema#")}}});
+        assert_eq!(compare(&schema, &schema).unwrap(), "");
+        assert_eq!(
+            validate(&load(&schema), json!({"form": {"items": {"minLength": 1}}})),
+            Ok(())
+        );
+        let reason = validate(&load(&schema), json!({"form": {"items": {"minLength": -1}}})).unwrap_err();
+        assert!(reason.contains("/form/items/minLength"), "{reason}");
+    }
+}
+
+#[test]
+fn a_tree_may_be_deeper_than_a_schema() {
+    let schema =
+        load(&json!({"type": "object", "properties": {"c": {"anyOf": [{"type": "null"}, {"items": {"$ref": "#"}}]}}}));
+    let tree = |levels: usize, leaf: &str| r#"{"c":["#.repeat(levels) + leaf + &"]}".repeat(levels);
+    for levels in [35, 128] {
+        assert_eq!(validate(&schema, tree(levels, "")), Ok(()));
+        assert!(
+            validate(&schema, tree(levels, "1"))
+                .unwrap_err()
+                .contains("expected object")
+        );
+    }
+    assert!(validate(&schema, tree(5000, "")).unwrap_err().contains("nested"));
+}
+
+#[test]
 fn stored_text_has_the_spelling_of_java() {
     let text =
         "\u{feff}{\"title\": \"A\",\r\n\"enum\": [-0, -0.0, 1e-6, 0.00000010, -12.5e1, 10e2, 1e999], \"title\": \"B\"}";

@@ -5,6 +5,29 @@ use klamm_schema::{Budget, Envelope, ResolvedReference, Schema, SchemaId, Schema
 use prost::encoding::encode_varint;
 
 #[test]
+fn a_schema_with_groups_is_compatible_with_its_own_descriptor() {
+    let proto2 = |text: &str| parse(&format!("syntax = 'proto2'; package p; {text}")).unwrap();
+    let compare = |reader: &Schema, writer: &Schema| reader.check_reads(writer, &mut Budget::default()).unwrap();
+    for text in [
+        "message M { optional group G = 1 { optional int32 x = 2; } }",
+        "message M { required group G = 1 { repeated group H = 2 { required int32 x = 3; } } }",
+        "message M { oneof o { group G = 1 { optional int32 x = 2; } bool b = 3; } }",
+        "message M { extensions 1 to 9; } extend M { optional group G = 1 { optional int32 x = 2; } }",
+    ] {
+        let source = parse(&proto2(text).stored_text().unwrap()).unwrap();
+        let descriptor = parse(&serialize(&source)).unwrap();
+        assert_eq!(compare(&source, &descriptor), [], "{text}");
+        assert_eq!(compare(&descriptor, &source), [], "{text}");
+        let changed = proto2(&text.replace("int32", "string"));
+        assert_eq!(
+            compare(&changed, &descriptor)[0].rule,
+            "FIELD_SCALAR_KIND_CHANGED",
+            "{text}"
+        );
+    }
+}
+
+#[test]
 fn options_and_built_in_imports_need_no_references() {
     let schema = proto3(
         "import 'confluent/meta.proto'; import 'google/type/date.proto'; enum E { N = -1; A = 0; }
@@ -226,9 +249,9 @@ fn corrupt_and_oversized_payloads_are_rejected() {
         [outer, inner].concat()
     };
     let nest = |levels| (0..levels).fold(Vec::new(), wrap);
-    check_round_trip(&schema, &("{'next': ".repeat(63) + "{" + &"}".repeat(64)), &nest(63));
-    for bytes in [nest(64), nest(1000), vec![0x53; 100_000]] {
-        check_decode(&schema, &[vec![0], bytes].concat(), Err("nested more than 64 levels"));
+    check_round_trip(&schema, &("{'next': ".repeat(99) + "{" + &"}".repeat(100)), &nest(99));
+    for bytes in [nest(100), nest(1000), vec![0x53; 100_000]] {
+        check_decode(&schema, &[vec![0], bytes].concat(), Err("nested more than 100 levels"));
     }
     // The default values of 5,000 empty messages do not fit in the output.
     let wide = proto3(&format!(

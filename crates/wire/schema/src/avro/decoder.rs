@@ -9,13 +9,15 @@ use super::logical::{DURATION_UNITS, LogicalType};
 use super::model::{AvroSchema, Kind, Primitive, Type, TypeId};
 use super::value_error::ValueResult;
 use crate::decimal::format_decimal;
-use crate::limits::{DEPTH_MAX, too_deep};
+use crate::limits::{PAYLOAD_DEPTH_MAX, too_deep};
 use crate::{JsonWriter, WriteResult};
 
 /// Reads a payload that consists of exactly one value. Without `output`, a valid payload causes no allocation.
 pub(super) fn read(schema: &AvroSchema, bytes: &[u8], output: Option<&mut JsonWriter>) -> Result<(), String> {
-    if schema.is_raw_bytes() {
-        return output.map_or(Ok(()), |output| output.bytes(bytes));
+    let root = &schema[schema.root];
+    // For a top-level decimal, Python's serializer omits the length as it does for plain bytes, and Avro's libraries write it.
+    if schema.is_raw_bytes() || matches!(root.kind, Kind::Primitive(Primitive::Bytes)) && !has_length_prefix(bytes) {
+        return output.map_or(Ok(()), |output| print_bytes(bytes, root, output));
     }
     let mut decoder = Decoder {
         schema,
@@ -46,8 +48,8 @@ struct Input<'a>(&'a [u8]);
 
 impl Decoder<'_> {
     fn read_value(&mut self, id: TypeId, depth: usize) -> ValueResult {
-        if depth > DEPTH_MAX {
-            return Err(too_deep().into());
+        if depth > PAYLOAD_DEPTH_MAX {
+            return Err(too_deep(PAYLOAD_DEPTH_MAX).into());
         }
         self.values_left = self
             .values_left
@@ -196,6 +198,11 @@ impl<'a> Input<'a> {
     fn take(&mut self, length: usize) -> ValueResult<&'a [u8]> {
         Ok(self.0.split_off(..length).ok_or(TRUNCATED)?)
     }
+}
+
+/// Returns whether `bytes` consists of a positive length and exactly that many bytes.
+fn has_length_prefix(mut bytes: &[u8]) -> bool {
+    decode_varint(&mut bytes).is_ok_and(|zigzag| zigzag > 0 && zigzag == 2 * bytes.len() as u64)
 }
 
 /// Returns whether two branches of a union are printed as the same JSON type.

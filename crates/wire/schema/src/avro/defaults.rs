@@ -4,8 +4,9 @@ use super::model::{AvroSchema, Kind, Primitive, TypeId};
 use crate::json_text::Json;
 use crate::{Budget, SchemaError};
 
-/// Checks that the default of every field has the field's type.
-pub(super) fn check_defaults(schema: &AvroSchema, budget: &mut Budget) -> Result<(), SchemaError> {
+/// Describes the defaults that do not have their field's type.
+pub(super) fn find_invalid_defaults(schema: &AvroSchema, budget: &mut Budget) -> Result<Vec<String>, SchemaError> {
+    let mut found = Vec::new();
     for record in &schema.types {
         let Kind::Record { fields, .. } = &record.kind else {
             continue;
@@ -15,17 +16,17 @@ pub(super) fn check_defaults(schema: &AvroSchema, budget: &mut Budget) -> Result
             let node = &schema[field.type_id];
             let is_quoted_number = node.is_floating_point() && parse_quoted_double(default).is_some();
             if !is_quoted_number && !has_type(schema, field.type_id, default, budget) {
-                budget.spend(1)?;
-                return Err(format!(
+                let reason = format!(
                     "the default of {}.{name} is not a valid {}",
                     record.name(),
                     node.describe()
-                )
-                .into());
+                );
+                budget.spend(reason.len())?;
+                found.push(reason);
             }
         }
     }
-    Ok(())
+    Ok(found)
 }
 
 /// Converts a default to its type and back, so that `1` and `1.0` are the same default of a `double`.

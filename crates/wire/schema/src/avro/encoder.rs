@@ -15,10 +15,10 @@ use super::value_error::{ValueError, ValueResult};
 use crate::Budget;
 use crate::decimal::parse_decimal;
 use crate::json_text::{Json, Object};
-use crate::limits::{DEPTH_MAX, STEPS_MAX, too_deep};
+use crate::limits::{PAYLOAD_DEPTH_MAX, STEPS_MAX, too_deep};
 
 pub(super) fn encode(schema: &AvroSchema, text: &str, forms: &[Form]) -> Result<Vec<u8>, String> {
-    let (value, rest) = Json::parse_prefix(text, 2 * DEPTH_MAX + 1).map_err(|error| error.to_string())?;
+    let (value, rest) = Json::parse_prefix(text, 2 * PAYLOAD_DEPTH_MAX + 1).map_err(|error| error.to_string())?;
     if !rest.is_empty() {
         return Err("there is text after the JSON value".to_owned());
     }
@@ -59,8 +59,8 @@ struct Encoder<'a> {
 
 impl Encoder<'_> {
     fn write_value(&mut self, id: TypeId, value: &Json, form: Form, depth: usize) -> ValueResult {
-        if depth > DEPTH_MAX {
-            return Err(too_deep().into());
+        if depth > PAYLOAD_DEPTH_MAX {
+            return Err(too_deep(PAYLOAD_DEPTH_MAX).into());
         }
         self.spend(value.as_str().or(value.as_number()).map_or(0, str::len))?;
         self.progress += 1;

@@ -10,6 +10,7 @@ mod parser;
 mod printer;
 mod resolution;
 mod value_error;
+mod violations;
 
 use std::borrow::Cow;
 
@@ -27,6 +28,10 @@ impl AvroSchema {
     pub(crate) fn is_raw_bytes(&self) -> bool {
         let root = &self[self.root];
         matches!(root.kind, Kind::Primitive(Primitive::Bytes)) && root.logical.is_none()
+    }
+
+    pub(crate) fn find_violations(&self) -> Result<Vec<String>, SchemaError> {
+        violations::find_violations(self, &mut Budget::default())
     }
 
     pub(crate) fn encode_avro_json(&self, json: &str) -> Result<EncodedPayload, String> {

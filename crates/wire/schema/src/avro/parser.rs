@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use indexmap::IndexSet;
 
-use super::defaults::{check_defaults, parse_quoted_double, respell_number};
+use super::defaults::{parse_quoted_double, respell_number};
 use super::logical::LogicalType;
 use super::model::{AvroSchema, Field, Fields, Identity, Kind, Primitive, Type, TypeId, qualify, split_name};
+use super::violations::{describe_invalid_name, find_violations};
 use crate::json_text::{Json, Object, blank_comments};
 use crate::limits::{DEPTH_MAX, check_name_length, too_deep};
 use crate::{Budget, ResolvedReference, SchemaError, Strictness};
@@ -37,9 +38,10 @@ pub(super) fn parse(text: &str, references: &[ResolvedReference<'_>], strictness
         root,
         referenced,
     };
-    if parser.is_strict {
-        check_unions(&schema)?;
-        check_defaults(&schema, &mut parser.budget)?;
+    if parser.is_strict
+        && let Some(reason) = find_violations(&schema, &mut parser.budget)?.into_iter().next()
+    {
+        return Err(reason.into());
     }
     Ok(schema)
 }
@@ -69,7 +71,7 @@ impl Parser {
 
     fn parse_type(&mut self, json: &Json, namespace: &str, depth: usize) -> Result<TypeId> {
         if depth > DEPTH_MAX {
-            return Err(too_deep().into());
+            return Err(too_deep(DEPTH_MAX).into());
         }
         match json {
             Json::String(name) => self.find_type(name, namespace),
@@ -162,9 +164,6 @@ impl Parser {
             }
         }
         let default = optional_text(object, "default");
-        if self.is_strict && default.as_ref().is_some_and(|default| !symbols.contains(default)) {
-            return Err("the default of an enum is not one of its symbols".into());
-        }
         Ok(Kind::Enum { symbols, default })
     }
 
@@ -257,10 +256,10 @@ impl Parser {
 
     fn check_name(&self, name: &str) -> Result<()> {
         check_name_length(name.len())?;
-        let is_valid = name.starts_with(|first: char| !first.is_ascii_digit())
-            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
-        if self.is_strict && !is_valid {
-            return Err(format!("the name {name:?} does not match [A-Za-z_][A-Za-z0-9_]*").into());
+        if self.is_strict
+            && let Some(reason) = describe_invalid_name(name)
+        {
+            return Err(reason.into());
         }
         Ok(())
     }
@@ -297,21 +296,6 @@ impl Parser {
         };
         is_same_kind && (!self.is_strict || left.properties == right.properties)
     }
-}
-
-fn check_unions(schema: &AvroSchema) -> Result<()> {
-    for node in &schema.types {
-        let Kind::Union(branches) = &node.kind else { continue };
-        let mut seen = BTreeSet::new();
-        if let Some(name) = branches
-            .iter()
-            .map(|id| schema[*id].name())
-            .find(|name| !seen.insert(*name))
-        {
-            return Err(format!("a union contains the type {name} twice").into());
-        }
-    }
-    Ok(())
 }
 
 fn build_type(kind: Kind, identity: Option<Box<Identity>>, object: &Object) -> Type {

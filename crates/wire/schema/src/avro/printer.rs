@@ -50,7 +50,7 @@ impl Printer<'_> {
     fn print_type(&mut self, id: TypeId, namespace: &str, depth: usize) -> Result<Json, SchemaError> {
         // Names that are used before their definition can make the output deeper than the input.
         if depth > DEPTH_MAX {
-            return Err(too_deep().into());
+            return Err(too_deep(DEPTH_MAX).into());
         }
         if let Some(full_name) = self.defined.get(&id) {
             self.budget.spend(full_name.len() / 4)?;

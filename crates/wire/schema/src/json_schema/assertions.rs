@@ -11,6 +11,7 @@ use serde_json::{Map, Value, json};
 
 use super::abbreviate;
 use super::graph::count_steps;
+use super::pattern_syntax::to_strict_syntax;
 use crate::{Budget, SchemaError};
 
 /// The keywords of one subschema whose values are numbers or booleans, in the form of draft 2020-12.
@@ -100,7 +101,7 @@ impl Engine {
             let limits = PatternOptions::fancy_regex().size_limit(bytes).dfa_size_limit(bytes);
             options.with_pattern_options(limits.backtrack_limit(self.backtracks))
         };
-        options.build(&json!({ "pattern": pattern })).ok()
+        options.build(&json!({ "pattern": to_strict_syntax(pattern) })).ok()
     }
 
     fn count_steps(&self, text_bytes: usize) -> usize {

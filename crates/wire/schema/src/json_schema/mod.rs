@@ -9,7 +9,9 @@ mod documents;
 mod graph;
 mod keywords;
 mod loader;
+mod meta_schemas;
 mod numbers;
+mod pattern_syntax;
 mod type_rules;
 mod validation;
 
@@ -41,6 +43,11 @@ impl Format for JsonSchema {
             referenced.push((*name, numbers::to_value(&json)));
         }
         let value = numbers::to_value(&root);
+        // The first references have the lowest precedence, so a registered copy replaces the built-in one.
+        let built_in = meta_schemas::find_referenced(referenced.iter().map(|(_, value)| value).chain([&value]));
+        for (address, schema) in built_in {
+            referenced.insert(0, (address, schema));
+        }
         Ok(Self {
             graph: loader::load(&Documents::index(&value, &referenced)?, strictness)?,
             stored_text: root.to_string(),
@@ -115,5 +122,5 @@ fn abbreviate(text: &str) -> Cow<'_, str> {
 
 /// The maximum nesting of the JSON text. A nullable object takes four levels.
 const TEXT_DEPTH_MAX: usize = 4 * DEPTH_MAX;
-/// The maximum number of subschemas that a walk of the graph enters at the same time, which limits its stack.
+/// The maximum number of subschemas that a compatibility check enters at the same time, which limits its stack.
 const WALK_DEPTH_MAX: usize = 5 * DEPTH_MAX;

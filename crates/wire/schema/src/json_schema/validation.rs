@@ -12,14 +12,15 @@ use super::graph::{
     ArrayContent, Combinator, Content, Graph, Kind, NodeId, ObjectContent, Typed, ValueType, count_steps,
     count_text_steps,
 };
-use super::{WALK_DEPTH_MAX, abbreviate, numbers};
+use super::{abbreviate, numbers};
+use crate::json_text::Json;
 use crate::json_writer::check_decoded_size;
-use crate::limits::JSON_BYTES_MAX;
+use crate::limits::{JSON_BYTES_MAX, PAYLOAD_DEPTH_MAX};
 use crate::{Budget, SchemaError};
 
 pub(super) fn validate(graph: &Graph, payload: &[u8]) -> Result<(), String> {
     check_decoded_size(payload.len(), JSON_BYTES_MAX)?;
-    let mut value = serde_json::from_slice(payload).map_err(|error| format!("invalid JSON: {error}"))?;
+    let mut value = parse_payload(payload)?;
     numbers::unify_integers(&mut value);
     let mut walk = Walk {
         graph,
@@ -28,6 +29,21 @@ pub(super) fn validate(graph: &Graph, payload: &[u8]) -> Result<(), String> {
         depth: 0,
     };
     walk.apply(Graph::ROOT, &value).map_err(|failure| failure.to_string())
+}
+
+fn parse_payload(payload: &[u8]) -> Result<Value, String> {
+    let reason = match serde_json::from_slice(payload) {
+        Ok(value) => return Ok(value),
+        Err(error) => format!("invalid JSON: {error}"),
+    };
+    // The faster parser stops at 128 levels.
+    let text = str::from_utf8(payload)
+        .ok()
+        .filter(|_| reason.contains("recursion limit"));
+    match Json::parse_prefix(text.ok_or(reason)?, PAYLOAD_DEPTH_MAX).map_err(|error| error.to_string())? {
+        (json, "") => Ok(numbers::to_value(&json)),
+        _ => Err("invalid JSON: there is text after the value".to_owned()),
+    }
 }
 
 struct Walk<'g> {
@@ -324,6 +340,8 @@ fn separate_unknown(verdict: Verdict) -> Verdict<Verdict> {
     }
 }
 
+/// The maximum number of subschemas that a walk enters at the same time, which limits its stack.
+const WALK_DEPTH_MAX: usize = 640;
 const STEPS_MIN: usize = 20_000;
 const STEPS_PER_BYTE: usize = 128;
 const STEPS_MAX: usize = 4 * JSON_BYTES_MAX;

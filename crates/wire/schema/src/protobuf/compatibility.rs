@@ -2,12 +2,14 @@
 //!
 //! Messages and oneofs are matched by name, and fields by number within their oneof. Imported messages are compared if a field
 //! of both schemas uses them. Enum constants, groups, extensions, options and services are not compared.
+//!
+//! The exception is a group that the other schema has as a message field, because a registered descriptor is stored in that form.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 use super::ProtobufSchema;
-use super::model::{Field, FieldType, Label, Message, Type};
+use super::model::{Field, FieldType, Label, Message, Type, split_name};
 use super::printer::label_name;
 use super::symbols::{Definition, Symbols};
 use crate::compatibility::report;
@@ -73,7 +75,13 @@ impl<'a> Comparison<'a> {
         let by_name = |scope: &'a Message| {
             BTreeMap::from_iter(scope.messages.iter().rev().map(|message| (&message.full_name, message)))
         };
-        let readable = by_name(reader);
+        let mut readable = by_name(reader);
+        readable.extend(
+            reader
+                .declared_fields()
+                .filter_map(Field::group)
+                .map(|group| (&group.full_name, group)),
+        );
         for (name, written) in by_name(writer) {
             match readable.get(name) {
                 _ if written.map_entry().is_some() => {}
@@ -90,8 +98,9 @@ impl<'a> Comparison<'a> {
 
     fn compare_fields(&mut self, reader: &'a Message, writer: &'a Message) {
         let scope = &writer.full_name;
-        let mut readable = index_fields(&reader.fields);
-        for (number, written) in index_fields(&writer.fields) {
+        let groups = find_converted_groups(reader, writer);
+        let mut readable = index_fields(&reader.fields, &groups);
+        for (number, written) in index_fields(&writer.fields, &groups) {
             if let Some(read) = readable.remove(&number) {
                 self.compare_field(scope, read, written);
             } else if written.label == Some(Label::Required) {
@@ -115,11 +124,12 @@ impl<'a> Comparison<'a> {
 
     fn compare_oneofs(&mut self, reader: &'a Message, writer: &'a Message) {
         let scope = &writer.full_name;
-        let written_oneofs = index_oneofs(writer);
+        let groups = find_converted_groups(reader, writer);
+        let written_oneofs = index_oneofs(writer, &groups);
         let exclusive: BTreeSet<_> = written_oneofs.values().flat_map(BTreeMap::keys).collect();
-        let mut independent = index_fields(&writer.fields);
+        let mut independent = index_fields(&writer.fields, &groups);
         independent.retain(|number, _| !exclusive.contains(number));
-        for (name, readable) in index_oneofs(reader) {
+        for (name, readable) in index_oneofs(reader, &groups) {
             for (number, written) in written_oneofs.get(name).into_iter().flatten() {
                 match readable.get(number) {
                     Some(read) => self.compare_field(scope, read, written),
@@ -252,21 +262,35 @@ fn describe(field: &Field, encoding: &Encoding<'_>) -> String {
     }
 }
 
-fn index_fields(fields: &[Field]) -> FieldsByNumber<'_> {
+/// Returns the numbers of the fields that are a group in one message, and have a type of the group's name in the other.
+fn find_converted_groups(reader: &Message, writer: &Message) -> BTreeSet<i32> {
+    let fields = || reader.own_fields().chain(writer.own_fields());
+    let groups: BTreeSet<_> = fields()
+        .filter_map(|field| Some((field.number, split_name(&field.group()?.full_name).1)))
+        .collect();
+    let named = fields().filter_map(|field| Some((field.number, split_name(field.field_type.reference()?).1)));
+    named
+        .filter(|field| groups.contains(field))
+        .map(|(number, _)| number)
+        .collect()
+}
+
+/// Indexes the fields, without the groups whose numbers are not in `groups`.
+fn index_fields<'a>(fields: &'a [Field], groups: &BTreeSet<i32>) -> FieldsByNumber<'a> {
     fields
         .iter()
-        .filter(|field| field.group().is_none())
+        .filter(|field| field.group().is_none() || groups.contains(&field.number))
         .map(|field| (field.number, field))
         .collect()
 }
 
-fn index_oneofs(message: &Message) -> BTreeMap<&str, FieldsByNumber<'_>> {
+fn index_oneofs<'a>(message: &'a Message, groups: &BTreeSet<i32>) -> BTreeMap<&'a str, FieldsByNumber<'a>> {
     let mut oneofs = BTreeMap::<_, FieldsByNumber>::new();
     for oneof in &message.oneofs {
         oneofs
             .entry(oneof.name.as_str())
             .or_default()
-            .extend(index_fields(&oneof.fields));
+            .extend(index_fields(&oneof.fields, groups));
     }
     oneofs
 }

@@ -15,7 +15,7 @@ use super::decoder::UNKNOWN_FIELDS_KEY;
 use super::linker::has_presence;
 use super::well_known::{has_special_form, parse_scaled, parse_string_form, select_field, well_known_name};
 use crate::json_text::{Json, Object};
-use crate::limits::{DEPTH_MAX, too_deep};
+use crate::limits::{MESSAGE_DEPTH_MAX, too_deep};
 
 pub(super) fn encode_message(descriptor: &MessageDescriptor, json: &Json) -> Result<Vec<u8>, String> {
     encode_nested(descriptor, json, descriptor.full_name(), 0)
@@ -77,8 +77,8 @@ fn pack_any(
 }
 
 fn encode_fields(descriptor: &MessageDescriptor, members: Vec<(&str, &Json)>, depth: usize) -> Result<Vec<u8>, String> {
-    if depth >= DEPTH_MAX {
-        return Err(too_deep());
+    if depth >= MESSAGE_DEPTH_MAX {
+        return Err(too_deep(MESSAGE_DEPTH_MAX));
     }
     let message = descriptor.full_name();
     let mut fields = BTreeMap::new();

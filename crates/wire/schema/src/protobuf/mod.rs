@@ -33,7 +33,7 @@ use self::printer::{Layout, print_file};
 use self::symbols::Symbols;
 use crate::format::Format;
 use crate::json_text::Json;
-use crate::limits::DEPTH_MAX;
+use crate::limits::PAYLOAD_DEPTH_MAX;
 use crate::wire_format::Payload;
 use crate::{Budget, EncodedPayload, Incompatibility, JsonWriter, ResolvedReference, SchemaError, Strictness};
 
@@ -46,6 +46,12 @@ pub(crate) struct ProtobufSchema {
 }
 
 impl ProtobufSchema {
+    /// Returns the full names of the messages at any depth.
+    pub(crate) fn message_names(&self) -> Vec<String> {
+        let messages = self.main_file().body.scopes().into_iter().skip(1);
+        messages.map(|message| message.full_name.clone()).collect()
+    }
+
     /// Returns the files, each before those that it depends on.
     fn files(&self) -> impl Iterator<Item = &File> {
         [&self.file].into_iter().chain(self.references.values().rev())
@@ -159,7 +165,7 @@ impl Format for ProtobufSchema {
             .trim_start_matches('.');
         let indexes = find_indexes(&self.main_file().body, name);
         let indexes = indexes.ok_or_else(|| format!("the schema has no message with the full name '{name}'"))?;
-        let (json, rest) = Json::parse_prefix(json, DEPTH_MAX).map_err(|error| error.to_string())?;
+        let (json, rest) = Json::parse_prefix(json, PAYLOAD_DEPTH_MAX).map_err(|error| error.to_string())?;
         if !rest.is_empty() {
             return Err("invalid JSON: there is text after the value".to_owned());
         }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use prost::encoding::{WireType, decode_key, decode_varint};
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
 
-use crate::limits::{DEPTH_MAX, too_deep};
+use crate::limits::{MESSAGE_DEPTH_MAX, too_deep};
 
 /// The required fields by the full name of their message.
 pub(super) type RequiredFields = BTreeMap<String, Vec<FieldDescriptor>>;
@@ -51,8 +51,8 @@ impl Validator<'_> {
         bytes: &mut &[u8],
         group: Option<u32>,
     ) -> Result<(), String> {
-        if self.depth == DEPTH_MAX {
-            return Err(too_deep());
+        if self.depth == MESSAGE_DEPTH_MAX {
+            return Err(too_deep(MESSAGE_DEPTH_MAX));
         }
         self.depth += 1;
         self.cost += MESSAGE_COST;
