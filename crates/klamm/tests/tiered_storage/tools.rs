@@ -15,6 +15,48 @@ use self::operator::{fails, interrupt, succeeds};
 use super::simulated_cluster::{Cluster, LATEST, LATEST_TIERED, TIERED, sleep_seconds};
 
 #[test]
+fn verify_looks_for_objects_under_their_recorded_prefix() {
+    sim::run(6, |simulation| async move {
+        let mut cluster = Cluster::start(
+            &simulation,
+            1,
+            "rsm.config.custom.metadata.fields.include=OBJECT_PREFIX\n",
+        )
+        .await;
+        let records = cluster.tier(&[1]).await;
+        sleep_seconds(10).await;
+        cluster.stop(1).await;
+        let move_objects = |cluster: &Cluster, from: &str, to: &str, suffix: &str| {
+            for key in cluster
+                .bucket
+                .keys()
+                .iter()
+                .filter(|key| key.starts_with(from) && key.ends_with(suffix))
+            {
+                cluster
+                    .bucket
+                    .set_object(&key.replacen(from, to, 1), cluster.bucket.object(key));
+                cluster.bucket.set_object(key, None);
+            }
+        };
+        move_objects(&cluster, "prefix", "moved", "");
+        cluster.extra += "klamm.remote.storage.url=s3://bucket/moved\n";
+        cluster.start_node(1).await.unwrap();
+        sleep_seconds(10).await;
+        let verify = async || tools::verify(&cluster.client, &cluster.storage(), false).await.unwrap();
+        let moved = verify().await;
+        assert_eq!(moved.problems.len() as u64, moved.segments);
+        assert!(moved.problems[0].description.starts_with("prefix/"), "{moved:?}");
+
+        for suffix in [".log", ".indexes"] {
+            move_objects(&cluster, "moved", "prefix", suffix);
+        }
+        assert_eq!(verify().await.problems, []);
+        assert_eq!(cluster.read("t").await, records);
+    });
+}
+
+#[test]
 fn verify_finds_missing_and_corrupt_objects() {
     sim::run(1, |simulation| async move {
         let cluster = Cluster::start(&simulation, 1, "").await;

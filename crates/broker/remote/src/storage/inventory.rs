@@ -1,7 +1,7 @@
 //! Lists the segments of a bucket, and recovers their metadata from the objects alone. Also accesses the side objects:
 //! Klamm's own objects under the prefix, which Kafka's plugins never read.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -99,12 +99,53 @@ impl SegmentStorage {
         }
     }
 
+    /// Lists the directories outside the configured prefix in which the segments' custom metadata places their objects.
+    pub(crate) async fn list_recorded_locations(&self, segments: &[Arc<RemoteSegment>]) -> Result<Vec<ObjectInfo>> {
+        let mut directories = BTreeSet::new();
+        for segment in segments {
+            let stem = self.keys.data_stem(segment);
+            if stem != self.keys.stem(&segment.id, segment.start_offset) {
+                directories.insert(stem.trim_end_matches(|character| character != '/').to_owned());
+            }
+        }
+        let mut objects = Vec::new();
+        for directory in directories {
+            objects.extend(self.bucket.list(&directory).await?);
+        }
+        Ok(objects)
+    }
+
+    /// Finds the objects that a read of the segment uses. Fails if `listed` lacks one.
+    pub(crate) fn find_objects(
+        &self,
+        segment: &RemoteSegment,
+        listed: &BTreeMap<&str, &ObjectInfo>,
+    ) -> Result<SegmentObjects> {
+        let stem = self.keys.stem(&segment.id, segment.start_offset);
+        let data_stem = self.keys.data_stem(segment);
+        let find = |suffix: &str| {
+            let is_recorded = suffix != MANIFEST && data_stem != stem;
+            let key = format!("{}{suffix}", if is_recorded { &data_stem } else { &stem });
+            let advice = if is_recorded { RECORDED_KEY_ADVICE } else { "" };
+            let object = listed.get(key.as_str()).copied().cloned();
+            object.ok_or_else(|| TieringError::Config(format!("{key} is missing{advice}")))
+        };
+        Ok(SegmentObjects {
+            id: segment.id.clone(),
+            start_offset: segment.start_offset,
+            objects: self.required_suffixes().map(find).collect::<Result<_>>()?,
+        })
+    }
+
+    fn required_suffixes(&self) -> impl Iterator<Item = &'static str> {
+        let suffixes = self.keys.suffixes().iter().copied();
+        suffixes.filter(|suffix| *suffix != LOCAL_INDEXES[IndexKind::Transactions as usize])
+    }
+
     /// Returns the keys that a complete upload has and `found` lacks.
     pub(crate) fn missing_keys(&self, id: &SegmentId, start_offset: Offset, found: &[ObjectInfo]) -> Vec<String> {
         let stem = self.keys.stem(id, start_offset);
-        let optional = LOCAL_INDEXES[IndexKind::Transactions as usize];
-        let required = self.keys.suffixes().iter().filter(|suffix| **suffix != optional);
-        let keys = required.map(|suffix| format!("{stem}{suffix}"));
+        let keys = self.required_suffixes().map(|suffix| format!("{stem}{suffix}"));
         keys.filter(|key| found.iter().all(|object| object.key != *key))
             .collect()
     }
@@ -235,4 +276,6 @@ impl SegmentObjects {
     }
 }
 
+const RECORDED_KEY_ADVICE: &str =
+    ". The segment's metadata records that key, so copy the .log and .indexes objects back";
 const CONCURRENT_REQUESTS: usize = 16;

@@ -6,7 +6,7 @@
 //! ```
 
 use klamm_protocol::{Decoder, Encoder};
-use klamm_remote_metadata::SegmentId;
+use klamm_remote_metadata::{RemoteSegment, SegmentId};
 use klamm_types::{Offset, PartitionId, TopicIdPartition, TopicName, Uuid, validate_topic_name};
 
 #[derive(Clone, Debug)]
@@ -27,6 +27,15 @@ impl KeyScheme {
         } else {
             format!("{prefix}{topic}-{partition}-{topic_id}/{file}")
         }
+    }
+
+    /// Returns the stem of a segment's records and indexes. As in the plugin, a recorded key does not apply to the manifest.
+    pub(super) fn data_stem(&self, segment: &RemoteSegment) -> String {
+        let stem = self.stem(&segment.id, segment.start_offset);
+        let custom = segment.custom_metadata.as_deref().filter(|_| self.is_aiven);
+        custom
+            .and_then(|custom| self.recorded_stem(&stem, custom))
+            .unwrap_or(stem)
     }
 
     /// Returns the suffixes of a segment's objects. The first is of the object that is written last.
@@ -87,7 +96,7 @@ impl KeyScheme {
     }
 
     /// Applies the prefix and the key in `custom_metadata` to `stem`. Returns `None` if the metadata is invalid.
-    pub(super) fn recorded_stem(&self, stem: &str, custom_metadata: &[u8]) -> Option<String> {
+    fn recorded_stem(&self, stem: &str, custom_metadata: &[u8]) -> Option<String> {
         let (mut prefix, mut rest) = stem.split_at(self.prefix.len());
         let mut d = Decoder::new(custom_metadata);
         for _ in 0..d.tags_count().ok()? {

@@ -35,7 +35,7 @@ impl StoredSegment {
     pub(crate) async fn open(storage: &Arc<SegmentStorage>, segment: Arc<RemoteSegment>) -> Result<Self> {
         let mut stored = Self {
             storage: storage.clone(),
-            stem: storage.keys.stem(&segment.id, segment.start_offset),
+            stem: storage.keys.data_stem(&segment),
             segment,
             manifest: None,
             codec: ChunkCodec::default(),
@@ -43,7 +43,10 @@ impl StoredSegment {
         if !storage.keys.is_aiven {
             return Ok(stored);
         }
-        let key = format!("{}{MANIFEST}", stored.stem);
+        let key = format!(
+            "{}{MANIFEST}",
+            storage.keys.stem(&stored.segment.id, stored.segment.start_offset)
+        );
         let manifest = Manifest::decode(&storage.bucket.get(&key).await?);
         let manifest = manifest.filter(|manifest| manifest.chunks.segment_bytes == stored.segment.size_bytes);
         let manifest = manifest.ok_or_else(|| TieringError::corrupt(&key, "it is not a manifest of this segment"))?;
@@ -52,11 +55,6 @@ impl StoredSegment {
             let random = storage.io.random.clone();
             let unwrap = move || key_ring.unwrap_key(&wrapped, &*random);
             stored.codec.key = Some(Arc::new(storage.io.disk_threads.read_cold(unwrap).await?));
-        }
-        // As in the plugin, the recorded key does not apply to the manifest.
-        let custom = stored.segment.custom_metadata.as_deref();
-        if let Some(recorded) = custom.and_then(|custom| storage.keys.recorded_stem(&stored.stem, custom)) {
-            stored.stem = recorded;
         }
         stored.codec.is_compressed = manifest.is_compressed;
         stored.manifest = Some(Arc::new(manifest));

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
 use klamm_client::Client;
+use klamm_io::object_store::ObjectInfo;
 use klamm_log::SegmentIndexes;
 use klamm_remote_metadata::{RemoteSegment, SegmentId, SegmentState};
 use klamm_types::{Offset, TopicPartition, Uuid};
@@ -160,15 +161,11 @@ pub(super) async fn verify_topics(
         .unfinished_restores
         .retain(|copy| !copy.is_finished && is_selected(copy.id));
     let log_starts = check_logs(client, storage, &mut state, is_selected, &mut verification).await?;
-    let by_id: BTreeMap<Uuid, &SegmentObjects> = listed.iter().map(|objects| (objects.id.id, objects)).collect();
+    let recorded = storage.list_recorded_locations(&finished).await?;
+    let by_key = index_objects(&listed, &recorded);
     let mut checks = Vec::new();
     for segment in &finished {
-        checks.push(check_segment(
-            storage,
-            segment,
-            by_id.get(&segment.id.id).copied(),
-            is_deep,
-        ));
+        checks.push(check_segment(storage, segment, &by_key, is_deep));
     }
     let outcomes: Vec<Result<()>> = stream::iter(checks).buffered(CONCURRENT_REQUESTS).collect().await;
     state.history.catch_up(client).await?;
@@ -199,20 +196,20 @@ pub(super) async fn verify_topics(
     Ok(verification)
 }
 
+fn index_objects<'a>(uploads: &'a [SegmentObjects], others: &'a [ObjectInfo]) -> BTreeMap<&'a str, &'a ObjectInfo> {
+    let objects = uploads.iter().flat_map(|upload| &upload.objects).chain(others);
+    objects.map(|object| (object.key.as_str(), object)).collect()
+}
+
 async fn check_segment(
     storage: &Arc<SegmentStorage>,
     segment: &Arc<RemoteSegment>,
-    found: Option<&SegmentObjects>,
+    listed: &BTreeMap<&str, &ObjectInfo>,
     is_deep: bool,
 ) -> Result<()> {
-    let objects = found.map_or(&[][..], |found| &found.objects);
-    if let Some(key) = storage.missing_keys(&segment.id, segment.start_offset, objects).first() {
-        return Err(TieringError::Config(format!("{key} is missing")));
-    }
+    let found = storage.find_objects(segment, listed)?;
     let stored = StoredSegment::open(storage, segment.clone()).await?;
-    if let Some(found) = found {
-        found.check_sizes(&stored.expected_sizes())?;
-    }
+    found.check_sizes(&stored.expected_sizes())?;
     if is_deep {
         check_indexes(&stored).await?;
         let reader = BlockReader::open(storage, segment.clone()).await?;
