@@ -1,5 +1,7 @@
 //! Tests `klamm check`. The compatibility cases `directory-swap` and `rolling-swap` run it against Apache Kafka.
 
+mod unused_settings;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::fd::AsRawFd;

@@ -1,9 +1,9 @@
-//! Finds the topic configs and tiered storage settings that are newer than the Kafka release of a rollback.
+//! Finds the stored configs and tiered storage settings that the Kafka release of a rollback does not have.
 //!
 //! No feature level guards them, so Klamm accepts them at every `metadata.version`.
 
 use klamm_config::{NodeConfig, keys};
-use klamm_metadata::{MetadataVersion, ResourceType};
+use klamm_metadata::{ConfigResource, MetadataVersion, ResourceType};
 use klamm_quorum::StoredSettings;
 
 use super::metadata::name_topics;
@@ -17,6 +17,14 @@ pub(super) fn check(config: &NodeConfig, settings: &StoredSettings, release: Met
         } else if release < MetadataVersion::V3_8_IV0 && config.log_dirs().len() > 1 {
             let problem = "That release does not start with tiered storage and several log directories.";
             report.obstacle(Area::Rollback, problem, "Choose Kafka 3.8 or later.");
+        }
+    }
+    for (resource, values) in &settings.image.configs.resources {
+        // `mirrors` reports the state of mirrors, which only their own command removes safely.
+        let is_reported = |key: &&str| key.starts_with("klamm.") && !key.starts_with(keys::MIRROR_STATE_PREFIX);
+        let names: Vec<&str> = values.keys().map(String::as_str).filter(is_reported).collect();
+        if !names.is_empty() {
+            report_klamm_keys(resource, &names, release, report);
         }
     }
     for (key, since) in NEWER_TOPIC_KEYS {
@@ -39,6 +47,38 @@ pub(super) fn check(config: &NodeConfig, settings: &StoredSettings, release: Met
     }
 }
 
+fn report_klamm_keys(resource: &ConfigResource, names: &[&str], release: MetadataVersion, report: &mut Report) {
+    let (kind, noun) = match resource.kind {
+        ResourceType::Topic => ("topics", "topic"),
+        ResourceType::Broker | ResourceType::BrokerLogger => ("brokers", "broker"),
+        ResourceType::ClientMetrics => ("client-metrics", "client metrics subscription"),
+        ResourceType::Group => ("groups", "group"),
+    };
+    let (owner, entity) = match resource.name.as_str() {
+        "" => ("the broker defaults".to_owned(), "--entity-default".to_owned()),
+        name => (format!("{noun} {name}"), format!("--entity-name {name}")),
+    };
+    let consequence = if resource.kind == ResourceType::Broker && release < MetadataVersion::V4_0_IV0 {
+        " That release's kafka-configs.sh treats them as sensitive, and rejects every other change there."
+    } else {
+        ""
+    };
+    let problem = format!(
+        "Kafka does not have these configs of {owner}: {}.{consequence}",
+        names.join(", ")
+    );
+    let action = if names.iter().any(|name| name.starts_with(keys::BALANCER_STATE_PREFIX)) {
+        "Finish all balancing and maintenance, which removes the balancer's state. For the configs that remain, run"
+    } else {
+        "Run"
+    };
+    let remedy = format!(
+        "{action} klamm configs --bootstrap-server HOST:PORT --alter --entity-type {kind} {entity} --delete-config {}",
+        names.join(",")
+    );
+    report.warning(Area::Rollback, problem, Some(&remedy));
+}
+
 /// The topic keys that Kafka has added since 3.3, each with the first level of its release.
 const NEWER_TOPIC_KEYS: [(&str, MetadataVersion); 11] = [
     ("message.timestamp.after.max.ms", MetadataVersion::V3_6_IV0),
@@ -56,8 +96,6 @@ const NEWER_TOPIC_KEYS: [(&str, MetadataVersion); 11] = [
 
 #[cfg(test)]
 mod tests {
-    use klamm_metadata::ConfigResource;
-
     use super::super::host::tests::config;
     use super::*;
 

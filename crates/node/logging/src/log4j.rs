@@ -1,6 +1,6 @@
-//! Reads the levels from a Log4j configuration: Log4j 2 in YAML, JSON or properties syntax, or Log4j 1 properties.
+//! Reads the levels and appenders of a Log4j configuration: Log4j 2 in YAML, JSON or properties syntax, or Log4j 1 properties.
 //!
-//! Appenders, layouts and filters are ignored. `${…}` is resolved from the file's properties, system properties and
+//! Layouts and filters are ignored. `${…}` is resolved from the file's properties, system properties and
 //! environment variables.
 
 use std::collections::BTreeMap;
@@ -16,7 +16,16 @@ use saphyr_parser::{Event, Parser};
 struct Definitions {
     /// The name and level of each logger, in file order.
     levels: Vec<(String, String)>,
+    appenders: Vec<Appender>,
     properties: BTreeMap<String, String>,
+}
+
+/// A destination of log lines.
+pub(super) struct Appender {
+    pub(super) name: String,
+    /// The plugin or class, in lower case.
+    kind: String,
+    pub(super) file: Option<String>,
 }
 
 /// A YAML mapping or sequence whose end has not been read yet.
@@ -27,22 +36,13 @@ struct Collection {
     is_sequence: bool,
     /// The lowercase key whose value comes next.
     key: Option<String>,
-    /// The values of the keys `name`, `level` and `value`.
+    /// The values of the keys `name`, `level`, `value`, `type` and `filename`.
     scalars: BTreeMap<String, String>,
 }
 
 /// Returns the name and level of each logger in the file at `path`. The levels are not validated.
 pub(super) fn read_levels(path: &Path, source: &dyn ProviderSource) -> anyhow::Result<Vec<(String, String)>> {
-    let Some(bytes) = source.file(path)? else {
-        bail!("the file does not exist");
-    };
-    let text = decode(&bytes);
-    let extension = path.extension().unwrap_or_default().to_string_lossy().to_lowercase();
-    let definitions = match extension.as_str() {
-        "yaml" | "yml" | "json" | "jsn" => parse_yaml(&text)?,
-        "properties" => parse_properties(&text)?,
-        _ => bail!("only YAML, JSON and properties files are supported"),
-    };
+    let definitions = read_definitions(path, source)?;
     ensure!(
         !definitions.levels.is_empty(),
         "the file defines no logger with a level"
@@ -53,6 +53,41 @@ pub(super) fn read_levels(path: &Path, source: &dyn ProviderSource) -> anyhow::R
         .iter()
         .map(|(logger, level)| (resolve(logger), resolve(level)))
         .collect())
+}
+
+/// Returns the appenders that write somewhere else than to the console. `directory` is the default of `kafka.logs.dir`.
+pub(super) fn read_appenders(
+    path: &Path,
+    source: &dyn ProviderSource,
+    directory: &Path,
+) -> anyhow::Result<Vec<Appender>> {
+    let mut definitions = read_definitions(path, source)?;
+    definitions
+        .properties
+        .insert("kafka.logs.dir".to_owned(), directory.display().to_string());
+    let mut appenders = std::mem::take(&mut definitions.appenders);
+    appenders.retain(|appender| {
+        !KINDS_WITHOUT_DESTINATION
+            .iter()
+            .any(|kind| appender.kind.contains(kind))
+    });
+    for file in appenders.iter_mut().filter_map(|appender| appender.file.as_mut()) {
+        *file = definitions.resolve(file, source);
+    }
+    Ok(appenders)
+}
+
+fn read_definitions(path: &Path, source: &dyn ProviderSource) -> anyhow::Result<Definitions> {
+    let Some(bytes) = source.file(path)? else {
+        bail!("the file does not exist");
+    };
+    let text = decode(&bytes);
+    let extension = path.extension().unwrap_or_default().to_string_lossy().to_lowercase();
+    match extension.as_str() {
+        "yaml" | "yml" | "json" | "jsn" => parse_yaml(&text),
+        "properties" => parse_properties(&text),
+        _ => bail!("only YAML, JSON and properties files are supported, so its levels and appenders have no effect"),
+    }
 }
 
 /// Decodes UTF-8, or UTF-16 with a byte-order mark, and removes the mark.
@@ -118,6 +153,20 @@ fn parse_properties(text: &str) -> anyhow::Result<Definitions> {
             ["rootLogger"] | ["rootLogger", "level"] | ["log4j", "rootLogger" | "rootCategory"] => Some(ROOT_LOGGER),
             ["logger", id] | ["logger", id, "level"] => logger_name(id),
             ["log4j", "logger" | "category", _, ..] => key.splitn(3, '.').last(),
+            ["appender", id, "type"] | ["log4j", "appender", id] => {
+                let prefix = key.strip_suffix(".type").unwrap_or(key);
+                let attribute = |name: &str| {
+                    properties
+                        .get(&format!("{prefix}.{name}"))
+                        .map(|text| text.trim().to_owned())
+                };
+                definitions.appenders.push(Appender {
+                    name: attribute("name").unwrap_or_else(|| id.to_owned()),
+                    kind: value.to_lowercase(),
+                    file: ["fileName", "filename", "File", "file"].into_iter().find_map(attribute),
+                });
+                None
+            }
             _ => {
                 // In Log4j 1, every key is also a variable.
                 let name = key.strip_prefix("property.").unwrap_or(key);
@@ -135,17 +184,23 @@ fn parse_properties(text: &str) -> anyhow::Result<Definitions> {
 }
 
 impl Definitions {
-    /// Records a completed mapping if it defines a logger or a property.
+    /// Records a completed mapping if it defines a logger, an appender or a property.
     fn add_element(&mut self, mut element: Collection) {
         let mut take = |key: &str| element.scalars.remove(key);
         let name = take("name");
         let level = take("level");
         let value = take("value");
+        let file = take("filename");
+        let declared_kind = take("type");
         match element.path.split('/').collect::<Vec<_>>()[..] {
             ["", "configuration", "loggers", "root" | "asyncroot"] => {
                 self.levels.extend(level.map(|level| (ROOT_LOGGER.to_owned(), level)));
             }
             ["", "configuration", "loggers", _] => self.levels.extend(name.zip(level)),
+            ["", "configuration", "appenders", kind] => {
+                let kind = declared_kind.as_deref().unwrap_or(kind).to_lowercase();
+                self.appenders.extend(name.map(|name| Appender { name, kind, file }));
+            }
             ["", "configuration", "properties", "property"] => self.properties.extend(name.zip(value)),
             _ => {}
         }
@@ -196,13 +251,17 @@ impl Collection {
 
     fn add_scalar(&mut self, scalar: String) {
         match self.key.take() {
-            Some(key) if matches!(key.as_str(), "name" | "level" | "value") => drop(self.scalars.insert(key, scalar)),
+            Some(key) if matches!(key.as_str(), "name" | "level" | "value" | "type" | "filename") => {
+                drop(self.scalars.insert(key, scalar))
+            }
             None if !self.is_sequence => self.key = Some(scalar.to_lowercase()),
             _ => {}
         }
     }
 }
 
+/// The appenders that write to the console, to other appenders or nowhere.
+const KINDS_WITHOUT_DESTINATION: [&str; 5] = ["console", "async", "failover", "rewrite", "null"];
 const DEPTH_MAX: usize = 32;
 const SUBSTITUTIONS_MAX: usize = 16;
 /// The maximum length of a YAML scalar or of a variable's value.

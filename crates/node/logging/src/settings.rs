@@ -77,7 +77,32 @@ impl Settings {
             warnings,
         };
         settings.read_levels(source, properties_file);
+        for path in log4j_paths(source, properties_file) {
+            settings.warn_about_appenders(source, &path);
+        }
         settings
+    }
+
+    /// Names the destinations in a Log4j file that receive no lines.
+    fn warn_about_appenders(&mut self, source: LocalSource<'_>, path: &Path) {
+        // `kafka-server-start.sh` always sets the directory, but `klamm check` may run without it.
+        let directory = self.directory.as_deref().unwrap_or(Path::new("$LOG_DIR"));
+        let own_file = directory.join("server.log");
+        let appenders = log4j::read_appenders(path, &source, directory).unwrap_or_default();
+        let destinations = appenders
+            .into_iter()
+            .map(|appender| appender.file.unwrap_or(appender.name));
+        let unused: Vec<String> = destinations
+            .filter(|destination| Path::new(destination) != own_file)
+            .collect();
+        if !unused.is_empty() {
+            self.warnings.push(format!(
+                "these appenders of {} receive no lines: {}; collect the log from standard output or {}",
+                path.display(),
+                unused.join(", "),
+                own_file.display()
+            ));
+        }
     }
 
     /// Applies `KLAMM_LOG`, or else the Log4j files followed by the variables of Kafka's container images.
