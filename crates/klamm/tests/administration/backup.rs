@@ -52,6 +52,38 @@ fn topic(name: &str, partitions: i32, replication_factor: i16) -> Value {
 }
 
 #[test]
+fn a_topic_is_exported_with_its_highest_replication_factor() {
+    with_cluster(|cluster| async move {
+        assert_eq!(
+            cluster
+                .run("topics --create --topic t --replica-assignment 1:2,2:3")
+                .await
+                .code,
+            0
+        );
+        let plan = json!({"version": 1, "partitions": [{"topic": "t", "partition": 0, "replicas": [1]}]});
+        cluster.write("/plan.json", &plan.to_string());
+        time::sleep(Duration::from_secs(1)).await;
+        assert_eq!(
+            cluster
+                .run("reassign-partitions --execute --reassignment-json-file /plan.json")
+                .await
+                .code,
+            0
+        );
+        let mut backup = export(&cluster).await;
+        assert_eq!(backup["topics"], json!([topic("t", 2, 2)]));
+        backup["exported_at"] = json!("");
+        cluster.write("/backup.json", &backup.to_string());
+        let expected = [
+            "the different replication factors of topic t",
+            "some partitions keep fewer replicas",
+        ];
+        import(&cluster, "", 0, &expected).await;
+    });
+}
+
+#[test]
 fn an_import_produces_the_cluster_that_the_file_describes() {
     with_cluster(|cluster| async move {
         let empty = export(&cluster).await;

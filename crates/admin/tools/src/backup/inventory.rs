@@ -32,7 +32,9 @@ pub(super) struct ExistingTopic {
     pub(super) id: Uuid,
     pub(super) is_internal: bool,
     pub(super) partitions: i32,
+    /// The highest replication factor of the partitions.
     pub(super) replication_factor: i16,
+    pub(super) has_uneven_replication: bool,
     /// The config overrides. They are read only for restored topics and the topics in the file.
     pub(super) overrides: VisibleOverrides,
     pub(super) origin: Origin,
@@ -172,24 +174,22 @@ pub(super) async fn read_topics(admin: &Admin, view: Option<&ClusterView>) -> Re
     let mut topics = Topics::new();
     while let Some(page) = scan.next_page().await? {
         for slice in page {
-            let Some(first) = slice.partitions.iter().min_by_key(|partition| partition.index) else {
-                continue;
-            };
-            // During a reassignment, the replicas include both the old and the new ones.
-            let reassignment = reassignments.get(&TopicPartition::new(&slice.name, first.index));
-            let removing = reassignment.map_or(&[][..], |reassignment| &reassignment.removing);
-            let replicas = first.replicas.iter().filter(|replica| !removing.contains(replica));
-            let topic = topics.entry(slice.name.clone()).or_insert(ExistingTopic {
-                id: slice.id,
-                is_internal: slice.is_internal || is_internal(&slice.name),
-                replication_factor: i16::try_from(replicas.count()).unwrap_or(i16::MAX),
-                ..ExistingTopic::default()
-            });
-            let counts = slice
-                .partitions
-                .iter()
-                .map(|partition| partition.index.saturating_add(1));
-            topic.partitions = counts.fold(topic.partitions, i32::max);
+            for partition in &slice.partitions {
+                // During a reassignment, the replicas include both the old and the new ones.
+                let reassignment = reassignments.get(&TopicPartition::new(&slice.name, partition.index));
+                let removing = reassignment.map_or(&[][..], |reassignment| &reassignment.removing);
+                let replicas = partition.replicas.iter().filter(|replica| !removing.contains(replica));
+                let replication_factor = i16::try_from(replicas.count()).unwrap_or(i16::MAX);
+                let topic = topics.entry(slice.name.clone()).or_insert_with(|| ExistingTopic {
+                    id: slice.id,
+                    is_internal: slice.is_internal || is_internal(&slice.name),
+                    replication_factor,
+                    ..ExistingTopic::default()
+                });
+                topic.has_uneven_replication |= replication_factor != topic.replication_factor;
+                topic.replication_factor = topic.replication_factor.max(replication_factor);
+                topic.partitions = topic.partitions.max(partition.index.saturating_add(1));
+            }
         }
     }
     Ok(topics)

@@ -54,6 +54,10 @@ pub(super) async fn export(
             return ClientError::check(ErrorCode::INVALID_CONFIG.0, Some(&unfinished_restore(&name)));
         }
         overrides.retain(|key, _| !key.ends_with(".replication.throttled.replicas"));
+        if topic.has_uneven_replication {
+            let factor = topic.replication_factor;
+            backup.not_exported.push(format!("the different replication factors of topic {name}; an import gives every partition the highest, {factor}"));
+        }
         backup.topics.push(TopicEntry {
             configs: configs::remove_secrets(overrides, &format!("topic {name}"), &mut backup.not_exported),
             partitions: topic.partitions,
@@ -192,6 +196,9 @@ async fn update(
         let subject = format!("{} of topic {}", describe_size(topic.partitions, factor), topic.name);
         let size = describe_size(count, current.replication_factor);
         journal.skipped(Topics, &subject, &format!("the topic keeps {size}"))?;
+    } else if current.has_uneven_replication {
+        let subject = format!("replication-factor={factor} of topic {}", topic.name);
+        journal.skipped(Topics, &subject, "some partitions keep fewer replicas")?;
     } else if !configs_differ && current.partitions == topic.partitions {
         journal.unchanged(Topics);
     }
