@@ -23,6 +23,7 @@ mod listeners;
 mod log_directories;
 mod logging;
 mod mirror;
+mod node_services;
 mod oauth;
 mod process;
 mod quorum;

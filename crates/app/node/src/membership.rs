@@ -49,6 +49,13 @@ pub(crate) fn controller_channel(
     )
 }
 
+/// Creates the channel through which the node creates the audit topic.
+pub(crate) fn audit_channel(shared: &SharedServer, retry_timeout: Duration) -> ControllerChannel {
+    let mut channel = channel_config(shared, "audit", retry_timeout);
+    klamm_server::AUDIT_CLIENT.clone_into(&mut channel.connection.client_id);
+    ControllerChannel::new(&shared.io, channel, shared.quorum.watch())
+}
+
 /// Creates the channel that all request handlers share. Its connection runs on `thread`.
 pub(crate) fn forwarding_channel(shared: &SharedServer, thread: &ThreadHandle) -> ControllerChannel {
     let mut channel = channel_config(shared, "forwarding", FORWARDING_RETRY_TIMEOUT);

@@ -82,7 +82,7 @@ impl SharedServer {
         let route = AuditTopicChannels {
             metadata: self.metadata.clone(),
             brokers: self.broker_channels(AUDIT_CLIENT),
-            controller: membership::controller_channel(self, "audit", AUDIT_TOPIC_RETRY_TIMEOUT),
+            controller: membership::audit_channel(self, AUDIT_TOPIC_RETRY_TIMEOUT),
         };
         self.audit.open_topic(config, route);
     }
@@ -140,7 +140,7 @@ impl SharedServer {
             cluster_id: self.cluster_id.clone(),
             metadata: self.metadata.clone(),
             replicas,
-            copier_store: store("klamm-mirror"),
+            copier_store: store("klamm-mirror-copier"),
             sync_store: store("klamm-mirror-sync"),
             reports,
         });

@@ -3,7 +3,7 @@
 mod api_versions;
 mod backup;
 mod client_tools;
-mod cluster;
+pub(crate) mod cluster;
 mod dead_letter_queues;
 mod json_output;
 mod leader_election;

@@ -73,6 +73,7 @@ impl MutationQuotas {
             self.limits = QuotaLimits::new(quotas, quota::CONTROLLER_MUTATION_RATE.name());
         }
         let found = self.limits.lookup(&context.user, &context.client_id);
+        let found = found.filter(|_| !context.is_exempt_from_quotas);
         let limited = found.map(|(quota_id, per_second)| {
             let full = per_second * self.span_ms / 1000.0;
             let bucket = self.buckets.get(&quota_id);

@@ -46,6 +46,8 @@ pub struct RequestContext {
     /// The client's user name, which selects its quotas together with `client_id`.
     pub user: String,
     pub client_id: String,
+    /// Whether no quota applies, as for the requests of a node's own services.
+    pub is_exempt_from_quotas: bool,
     /// The client's principal, such as `User:alice`. It determines which delegation tokens the client can own and
     /// change.
     pub principal: String,
@@ -168,6 +170,7 @@ impl RequestContext {
             api_version,
             user: String::new(),
             client_id: String::new(),
+            is_exempt_from_quotas: false,
             principal: String::new(),
             is_forwarded: false,
             describable_topics: None,

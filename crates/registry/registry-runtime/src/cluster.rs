@@ -92,9 +92,7 @@ impl Cluster {
             LeaderCheck::Majority,
             PROOF_TIMEOUT,
         );
-        let current = proof
-            .await
-            .map_err(|unknown| StoreError::NotCurrent(unknown.to_string()))?;
+        let current = proof.await?;
         let offset = Offset(current.metadata_offset);
         let applied = self.metadata.wait_for(|published| published.last_offset >= offset);
         match time::timeout(PROOF_TIMEOUT, applied).await {

@@ -1,6 +1,6 @@
 //! The reasons why the registry cannot read or write its topic. None of them means that a schema does not exist.
 
-use klamm_client::ClientError;
+use klamm_client::{ClientError, UnknownView};
 use klamm_registry::{ApiError, code};
 use klamm_types::ErrorCode;
 use thiserror::Error;
@@ -10,7 +10,13 @@ pub enum StoreError {
     #[error("cannot start the thread of the schema registry: {0}")]
     Start(String),
     #[error("cannot access the schemas topic: {0}")]
-    Client(#[from] ClientError),
+    Client(ClientError),
+    #[error(
+        "the broker's own principal was denied ({0}), not the client's; remove its Deny ACL, and set \
+         klamm.schema.registry.topic on the controllers too. Nodes that run Apache Kafka or Klamm 0.3 also require Describe on \
+         the cluster, the registry's group and __consumer_offsets, and Create, Read, Write and DescribeConfigs on the schemas topic"
+    )]
+    Denied(ErrorCode),
     #[error("cannot confirm that this node's schemas are current: {0}")]
     NotCurrent(String),
     #[error("the write to the schemas topic was not confirmed and may still take effect: {0}")]
@@ -79,9 +85,31 @@ impl StoreError {
     }
 }
 
+impl From<ClientError> for StoreError {
+    fn from(error: ClientError) -> Self {
+        match error.code() {
+            Some(
+                code @ (ErrorCode::CLUSTER_AUTHORIZATION_FAILED
+                | ErrorCode::TOPIC_AUTHORIZATION_FAILED
+                | ErrorCode::GROUP_AUTHORIZATION_FAILED),
+            ) => Self::Denied(code),
+            _ => Self::Client(error),
+        }
+    }
+}
+
+impl From<UnknownView> for StoreError {
+    fn from(unknown: UnknownView) -> Self {
+        match unknown {
+            UnknownView::Denied { .. } => Self::Denied(ErrorCode::CLUSTER_AUTHORIZATION_FAILED),
+            unknown => Self::NotCurrent(unknown.to_string()),
+        }
+    }
+}
+
 impl From<ErrorCode> for StoreError {
     fn from(code: ErrorCode) -> Self {
-        Self::Client(ClientError::from_code(code))
+        ClientError::from_code(code).into()
     }
 }
 

@@ -10,6 +10,7 @@ use klamm_protocol::ApiKey;
 use klamm_types::ErrorCode;
 
 use super::authorizer::{AclSubject, Authorization, Purpose};
+use super::node_service::NodeService;
 use super::principal::Principal;
 use super::resource::{Operation, Resource};
 use crate::internal_topics::AUDIT_TOPIC;
@@ -63,6 +64,15 @@ impl Access {
     /// Returns whether everything is allowed, so that resource names need not be resolved.
     pub(crate) fn is_unrestricted(&self) -> bool {
         matches!(self, Self::Everything)
+    }
+
+    /// Returns whether a request with this client ID comes from a node's own service. Without an authorizer, the ID suffices.
+    pub(crate) fn is_node_service(&self, client_id: Option<&[u8]>) -> bool {
+        NodeService::claimed_by(client_id).is_some()
+            && match self {
+                Self::ByAcls(subject, _) => subject.with_client_id(client_id).is_node_service(),
+                other => other.is_unrestricted(),
+            }
     }
 
     /// Returns the same permissions for a request with the given API and client ID.

@@ -9,13 +9,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use klamm_audit::Denial;
-use klamm_authorizer::{Authorizer, InvalidPrincipal, Rule, Subject, audit_line, java_host_address};
+use klamm_authorizer::{Acls, Authorizer, InvalidPrincipal, Rule, Subject, audit_line, java_host_address};
 use klamm_config::{NodeConfig, keys};
 use klamm_io::Io;
 use klamm_quorum::MetadataCache;
 use klamm_types::{ErrorCode, Offset};
 use tracing::Level;
 
+use super::node_service::{NodeService, ServicePermissions};
 use super::principal::Principal;
 use super::resource::{Operation, Resource};
 use crate::audit::{Audit, Requester};
@@ -28,6 +29,7 @@ pub struct Authorization(Arc<Inner>, Option<Arc<AuthorizationCounts>>);
 #[derive(Debug)]
 struct Inner {
     authorizer: Authorizer,
+    services: ServicePermissions,
     metadata: MetadataCache,
     audit: Audit,
     /// Whether this node has already logged that it denied another node's request because the metadata was not loaded yet.
@@ -40,6 +42,8 @@ pub(crate) struct AclSubject {
     identity: Arc<Identity>,
     /// The client ID, which is set only if denials are audited.
     client_id: Option<Arc<[u8]>>,
+    /// The service that the client ID claims to be, if the listener is one that nodes use.
+    service: Option<NodeService>,
 }
 
 #[derive(Debug)]
@@ -67,6 +71,7 @@ impl Authorization {
     pub fn new(config: &NodeConfig, metadata: MetadataCache, audit: Audit) -> Result<Option<Self>, InvalidPrincipal> {
         let inner = |authorizer| Inner {
             authorizer,
+            services: ServicePermissions::new(config),
             metadata,
             audit,
             has_logged_early_denial: AtomicBool::new(false),
@@ -111,6 +116,7 @@ impl AclSubject {
         Self {
             identity: Arc::new(identity),
             client_id: None,
+            service: None,
         }
     }
 
@@ -128,11 +134,21 @@ impl AclSubject {
 
     /// Returns the same client with a different client ID.
     pub(crate) fn with_client_id(&self, client_id: Option<&[u8]>) -> Self {
+        let services = &self.identity.authorization.0.services;
+        let service =
+            NodeService::claimed_by(client_id).filter(|_| services.apply_to_listener(&self.identity.listener));
         let client_id = client_id.filter(|_| self.identity.authorization.0.audit.records_denials());
         Self {
             identity: self.identity.clone(),
             client_id: client_id.map(Arc::from),
+            service,
         }
+    }
+
+    /// Returns whether the client ID, the listener and the principal are those of a node's own service.
+    pub(super) fn is_node_service(&self) -> bool {
+        let metadata = &self.identity.authorization.0.metadata;
+        self.service.is_some() && self.decide_cluster_action(&metadata.load().image.acls).allows()
     }
 
     pub(crate) fn check(
@@ -149,18 +165,16 @@ impl AclSubject {
             ..
         } = &*self.identity;
         let Inner {
-            authorizer, metadata, ..
+            authorizer,
+            services,
+            metadata,
+            ..
         } = &*authorization.0;
         let subject = Subject { principal, host };
         let published = metadata.load();
         if published.last_offset == Offset::UNKNOWN && !authorizer.is_super_user(principal) {
-            if operation == Operation::ClusterAction
-                && !authorization.0.has_logged_early_denial.swap(true, Ordering::Relaxed)
-            {
-                tracing::warn!(
-                    "denied ClusterAction to {principal}: this node has no metadata yet, and the principal is not in \
-                     super.users. If it is a controller, add it to super.users, or no leader can be elected"
-                );
+            if operation == Operation::ClusterAction {
+                self.log_early_denial();
             }
             return Err(NOT_READY);
         }
@@ -181,8 +195,14 @@ impl AclSubject {
             }
         };
         let target = (resource.kind(), name);
+        let is_needed = |service| services.include(service, api, operation, resource, &published.image);
         let rule = match authorizer.decide(acls, &subject, operation.code(), target) {
             Rule::DefaultAllow if resource.grants_impersonation() => Rule::DefaultDeny,
+            Rule::DefaultDeny if self.service.is_some_and(is_needed) => match self.decide_cluster_action(acls) {
+                // A permission that every client has does not identify a node.
+                Rule::DefaultAllow => Rule::DefaultDeny,
+                rule => rule,
+            },
             rule => rule,
         };
         if let Some(counts) = &authorization.1 {
@@ -198,6 +218,35 @@ impl AclSubject {
             self.audit_denial(api, operation, resource, name, &rule);
         }
         Err(resource.denial_error())
+    }
+
+    fn decide_cluster_action<'a>(&self, acls: &'a Acls) -> Rule<'a> {
+        let Identity {
+            authorization,
+            principal,
+            host,
+            ..
+        } = &*self.identity;
+        let cluster = (Resource::Cluster.kind(), klamm_authorizer::CLUSTER_NAME);
+        let operation = Operation::ClusterAction.code();
+        authorization
+            .0
+            .authorizer
+            .decide(acls, &Subject { principal, host }, operation, cluster)
+    }
+
+    fn log_early_denial(&self) {
+        let Identity {
+            authorization,
+            principal,
+            ..
+        } = &*self.identity;
+        if !authorization.0.has_logged_early_denial.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                "denied ClusterAction to {principal}: this node has no metadata yet, and the principal is not in \
+                 super.users. If it is a controller, add it to super.users, or no leader can be elected"
+            );
+        }
     }
 
     fn audit_denial(&self, api: &str, operation: Operation, resource: Resource<'_>, name: &str, rule: &Rule<'_>) {

@@ -15,6 +15,7 @@ use klamm_protocol::messages::{EnvelopeRequest, EnvelopeResponse};
 use klamm_protocol::{DecodeError, Decoder, EncodeError, Encoder, ErrorResponder, Message};
 use klamm_types::ErrorCode;
 
+use crate::authorization::NodeService;
 use crate::request::{Call, HandlerOutcome, ReplyTo, RequestError, ResponseBuffer};
 
 /// The channel for forwarding requests to the controller. Clones share it.
@@ -121,7 +122,11 @@ pub(crate) fn envelope(
     write: impl FnOnce(&mut Encoder) -> Result<(), EncodeError>,
 ) -> Result<EnvelopeRequest, EncodeError> {
     let mut e = Encoder::new();
-    let client_id = call.client_id.map(String::from_utf8_lossy);
+    let mut client_id = call.client_id.map(String::from_utf8_lossy);
+    // The controller cannot see the client's listener, so it must not receive a claim that this broker has rejected.
+    if NodeService::claimed_by(call.client_id).is_some() && !call.client.access.is_node_service(call.client_id) {
+        client_id = client_id.map(|id| format!("unverified-{id}").into());
+    }
     encode_request_header(
         &mut e,
         call.api,

@@ -24,7 +24,7 @@ pub(crate) struct AuthorizedRequest<R> {
     /// The hosts in the request that cannot be resolved.
     unknown_hosts: BTreeSet<String>,
     /// The requester's user and client ID, for requests that count against quotas.
-    quota_entity: (String, String),
+    quota_entity: Option<(String, String)>,
     /// The requester's principal in ACL form, for requests that depend on delegation token ownership.
     principal: String,
 }
@@ -66,8 +66,9 @@ impl<R> AuthorizedRequest<R> {
 
     pub(crate) fn with_requester(self, call: Call<'_>) -> Self {
         let client_id = String::from_utf8_lossy(truncate_client_id(call.client_id));
+        let is_limited = !call.client.access.is_node_service(call.client_id);
         Self {
-            quota_entity: (call.client.principal.name().to_owned(), client_id.into_owned()),
+            quota_entity: is_limited.then(|| (call.client.principal.name().to_owned(), client_id.into_owned())),
             principal: call.client.principal.to_string(),
             ..self
         }
@@ -85,8 +86,8 @@ impl<R> AuthorizedRequest<R> {
         self.describable_topics.as_ref()
     }
 
-    pub(crate) fn quota_entity(&self) -> &(String, String) {
-        &self.quota_entity
+    pub(crate) fn quota_entity(&self) -> Option<&(String, String)> {
+        self.quota_entity.as_ref()
     }
 
     pub(crate) fn principal(&self) -> &str {

@@ -149,7 +149,8 @@ impl ControllerNode {
         context.is_forwarded = origin == Origin::Forwarded;
         context.describable_topics = request.describable_topics().cloned();
         context.unknown_hosts = request.unknown_hosts().clone();
-        (context.user, context.client_id) = request.quota_entity().clone();
+        (context.user, context.client_id) = request.quota_entity().cloned().unwrap_or_default();
+        context.is_exempt_from_quotas = request.quota_entity().is_none();
         context.principal = request.principal().to_owned();
         let controller = self.controller.clone();
         let quorum = self.quorum.clone();

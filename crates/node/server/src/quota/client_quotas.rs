@@ -42,6 +42,8 @@ pub(crate) struct ClientQuotaManager {
     metadata: MetadataCache,
     /// Strimzi's quotas, which replace the quotas in the metadata.
     static_quota: Option<Arc<StaticQuota>>,
+    /// The only broker listener on which the services of nodes are exempt.
+    inter_broker_listener: String,
     bursts: Bursts,
     /// Maximum throttle time for the request quota: one window, as in Kafka.
     request_throttle_max: Duration,
@@ -87,6 +89,7 @@ impl ClientQuotaManager {
             local_clocks: Striped::default(),
             metadata,
             static_quota,
+            inter_broker_listener: config.listeners().inter_broker().0.to_owned(),
             bursts: Bursts::new(config.get(keys::QUOTA_WINDOW_NUM), window_seconds),
             request_throttle_max: Duration::from_secs(u64::try_from(window_seconds).unwrap_or(1)),
             limits: ArcSwap::from_pointee(Limits::default()),
@@ -178,7 +181,8 @@ impl ClientQuotaManager {
         client_id: Option<&[u8]>,
         action: impl FnOnce(&mut Usage, Monotonic) -> R,
     ) -> Option<R> {
-        if !self.has_quotas() {
+        let is_exempt = || *client.listener == *self.inter_broker_listener && client.access.is_node_service(client_id);
+        if !self.has_quotas() || is_exempt() {
             return None;
         }
         let user = client.principal.name();
