@@ -12,6 +12,7 @@ mod body;
 mod credential_cache;
 mod credentials;
 mod metrics;
+mod origins;
 mod server;
 
 pub use server::{RegistryServer, RegistryServerParts};

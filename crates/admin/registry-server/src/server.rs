@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use hyper::body::Incoming;
-use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue, ORIGIN, WWW_AUTHENTICATE};
+use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE};
 use hyper::http::request::Parts;
 use hyper::{StatusCode, http};
-use klamm_http::{HttpListener, has_remote_host, is_cross_site};
+use klamm_config::keys;
+use klamm_http::HttpListener;
 use klamm_io::{Io, NetworkThreads, SocketAddr};
 use klamm_quorum::MetadataCache;
-use klamm_registry::{ApiError, HttpRequest, Request, Response, Unrestricted, code};
+use klamm_registry::{ApiError, HttpRequest, Request, Response, Unrestricted};
 use klamm_registry_runtime::Registry;
 use klamm_server::{Audit, Authorization, DynamicConfigs, NodeSecurity, SubjectAccess};
 
@@ -17,11 +18,13 @@ use crate::audited_change::AuditedChange;
 use crate::authenticator::Authenticator;
 use crate::body::{self, BodyPools, BufferedBody};
 use crate::metrics::RequestMetrics;
+use crate::origins::AllowedOrigins;
 
 /// The state that all connections of a broker's schema registry share.
 pub struct RegistryServer {
     parts: RegistryServerParts,
     authenticator: Authenticator,
+    origins: AllowedOrigins,
     pools: Arc<BodyPools>,
     metrics: RequestMetrics,
 }
@@ -44,6 +47,12 @@ impl RegistryServer {
     pub fn open(parts: RegistryServerParts, listeners: Vec<HttpListener>, threads: &Arc<NetworkThreads>) {
         let server = Arc::new(Self {
             authenticator: Authenticator::new(&parts),
+            origins: AllowedOrigins(
+                parts
+                    .configs
+                    .node()
+                    .get(keys::KLAMM_SCHEMA_REGISTRY_ACCESS_CONTROL_ALLOW_ORIGIN),
+            ),
             pools: BodyPools::new(&parts.io.metrics),
             metrics: RequestMetrics::new(&parts.io.metrics),
             parts,
@@ -73,7 +82,8 @@ impl RegistryServer {
                 (UNKNOWN_OPERATION, rejection)
             }
         };
-        let response = self.encode(response);
+        let mut response = self.encode(response);
+        self.origins.add_headers(&head, response.headers_mut());
         self.metrics.record(
             operation,
             response.status().as_u16(),
@@ -89,9 +99,17 @@ impl RegistryServer {
         body: &mut Incoming,
         peer: SocketAddr,
     ) -> Result<(&'static str, Response), Response> {
+        if self.origins.accepts_preflight(head) {
+            let response = Response {
+                status: 204,
+                content_type: "text/plain",
+                body: Vec::new(),
+            };
+            return Ok(("Preflight", response));
+        }
         let credentials = head.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes);
         let identity = self.authenticator.authenticate(credentials, peer).await?;
-        check_origin(head, identity.is_some())?;
+        self.origins.check(head, identity.is_some())?;
         let user = identity.as_ref().map_or("ANONYMOUS", |identity| identity.user.as_str());
         // The body's reservation also covers the parsed request, until that is executed.
         let body = self.pools.receive(body).await?;
@@ -138,20 +156,6 @@ impl RegistryServer {
         }
         encoded
     }
-}
-
-/// Rejects a change that a browser sends for another site. Browsers mark every request except GET and HEAD with `Origin`. A page
-/// that shares the registry's origin through a proxy is accepted, unless that could be the result of DNS rebinding.
-fn check_origin(head: &Parts, is_authenticated: bool) -> Result<(), ApiError> {
-    let headers = &head.headers;
-    let may_be_rebound = || !is_authenticated && headers.contains_key(ORIGIN) && has_remote_host(headers);
-    if !head.method.is_safe() && (is_cross_site(headers) || may_be_rebound()) {
-        return Err(ApiError::new(
-            code::FORBIDDEN,
-            "The request comes from a web page of another site",
-        ));
-    }
-    Ok(())
 }
 
 fn parse(head: &Parts, body: &[u8]) -> Result<Request, Response> {

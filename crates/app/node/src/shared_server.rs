@@ -16,7 +16,7 @@ use klamm_mirror_runtime::copier::{MirrorReports, MirroringParts, start_mirrorin
 use klamm_mirror_runtime::store::Store;
 use klamm_quorum::{MetadataCache, MetadataPublisher, Quorum, QuorumConfig, QuorumHandle};
 use klamm_raft::Endpoint;
-use klamm_registry_runtime::{Registry, RegistryParts};
+use klamm_registry_runtime::{Level, Registry, RegistryParts};
 use klamm_replica::ReplicaManager;
 use klamm_server::{
     AUDIT_CLIENT, Audit, AuditTopicChannels, Authorization, DynamicConfigs, LAG_CLIENT, NodeSecurity, SocketServer,
@@ -148,6 +148,7 @@ impl SharedServer {
 
     /// Creates a broker's schema registry, which starts nothing until a listener or the validation of a topic uses it.
     pub(crate) fn schema_registry(&self) -> Registry {
+        let level = self.config.get(keys::KLAMM_SCHEMA_REGISTRY_COMPATIBILITY_LEVEL);
         Registry::new(RegistryParts {
             io: self.io.clone(),
             metadata: self.metadata.clone(),
@@ -155,6 +156,7 @@ impl SharedServer {
             topic: self.config.get(keys::KLAMM_SCHEMA_REGISTRY_TOPIC),
             group: self.config.get(keys::KLAMM_SCHEMA_REGISTRY_GROUP_ID),
             is_exclusive: self.config.get(keys::KLAMM_SCHEMA_REGISTRY_EXCLUSIVE),
+            default_level: Level::from_name(&level).unwrap_or_default(),
             accepted_start_offset: self.config.get(keys::KLAMM_SCHEMA_REGISTRY_ACCEPTED_START_OFFSET),
         })
     }

@@ -56,6 +56,13 @@ pub(crate) fn error(config: &NodeConfig) -> Option<ConfigError> {
         "klamm.schema.registry.topic must be a valid topic name."
     } else if config.get(keys::KLAMM_SCHEMA_REGISTRY_GROUP_ID).is_empty() {
         "klamm.schema.registry.group.id must not be empty."
+    } else if !config
+        .get(keys::KLAMM_SCHEMA_REGISTRY_ACCESS_CONTROL_ALLOW_ORIGIN)
+        .iter()
+        .all(|origin| is_origin(origin))
+    {
+        "klamm.schema.registry.access.control.allow.origin accepts only * and origins without a path, such as \
+         https://ui.example.com:8000."
     } else if config.registry_listeners().is_empty() {
         return None;
     } else if config.https_listener_names().contains(&REGISTRY_LISTENER)
@@ -89,6 +96,13 @@ pub(crate) fn warning(config: &NodeConfig) -> Option<String> {
              TLS proxy, set https://{exposed} in klamm.schema.registry.listeners."
         )
     })
+}
+
+fn is_origin(text: &str) -> bool {
+    text == "*"
+        || text
+            .split_once("://")
+            .is_some_and(|(_, host)| !host.is_empty() && !host.contains(['/', '*']))
 }
 
 fn authenticates_clients(config: &NodeConfig, endpoint: &Endpoint) -> bool {
@@ -146,6 +160,8 @@ mod tests {
         check(SASL, "~sasl.listener.names=CONTROLLER", "accepts only the names");
         check(OPEN, "~listeners=8081", "in the form host:port");
         check(OPEN, "~topic=a b", "valid topic name");
+        check(OPEN, "~access.control.allow.origin=http://a/", "without a path");
+        check(OPEN, "~compatibility.level=fully", "FULL_TRANSITIVE");
         check(OPEN, "~group.id=", "must not be empty");
         check(["SSL", "SSL,REGISTRY:SSL"], "~listeners=https://:1", "is reserved");
         check(

@@ -62,7 +62,7 @@ fn an_authorizer_requires_a_current_password() {
 #[test]
 fn topic_acls_protect_subjects_and_changes_are_audited() {
     let node = start_with_authorizer("klamm.schema.registry.authentication=optional");
-    node.run("acls --add --allow-principal User:alice --operation Write --topic orders");
+    node.run("acls --add --allow-principal User:alice --operation Write --operation Delete --topic orders");
     node.run("acls --add --allow-principal User:bob --operation Read --topic orders");
     let alice = set_password(&node, "alice", "hidden-1");
     let bob = set_password(&node, "bob", "hidden-2");
@@ -95,8 +95,54 @@ fn topic_acls_protect_subjects_and_changes_are_audited() {
     let denial = audit_event(&node, &["User:bob", "DeleteSubject", "Denied"]);
     assert_eq!(
         denial["resources"],
-        json!([{"type": "topic", "name": "orders", "data": {"operation": "WRITE"}}])
+        json!([{"type": "topic", "name": "orders", "data": {"operation": "DELETE"}}])
     );
+}
+
+#[test]
+fn a_producer_deletes_and_configures_subjects_only_under_the_legacy_rule() {
+    for (is_legacy, producer_status) in [(false, 403), (true, 200)] {
+        let node = start_with_authorizer(&format!("klamm.schema.registry.legacy.acls={is_legacy}"));
+        node.run("acls --add --allow-principal User:producer --producer --topic orders");
+        node.run("acls --add --allow-principal User:owner --operation AlterConfigs --topic orders --cluster");
+        let [producer, owner] = ["producer", "owner"].map(|user| set_password(&node, user, "hidden-1"));
+        producer.register("orders-value", "AVRO", r#""int""#);
+        let level = json!({"compatibility": "FULL"});
+        assert_eq!(owner.put("/config", &level).0, 200);
+        assert_eq!(owner.put("/mode/orders-value", &json!({"mode": "READONLY"})).0, 200);
+        assert_eq!(owner.get("/mode/orders-value").0, 200);
+        assert_eq!(owner.delete("/subjects/orders-value").0, 403);
+        for (status, body) in [
+            producer.put("/mode/orders-value", &json!({"mode": "READWRITE"})),
+            producer.delete("/mode/orders-value"),
+            producer.put("/config/orders-value", &level),
+            producer.delete("/config/orders-value"),
+            producer.delete("/subjects/orders-value/versions/1"),
+            producer.delete("/subjects/orders-value?permanent=true"),
+        ] {
+            assert_eq!(status, producer_status, "{body}");
+        }
+    }
+}
+
+#[test]
+fn a_consumer_reads_references_and_records_with_lowercase_names() {
+    let node = start_with_authorizer("klamm.schema.registry.authentication=optional");
+    node.run("acls --add --allow-principal User:bob --operation Read --topic orders");
+    let bob = set_password(&node, "bob", "hidden-1");
+    node.api
+        .register("common%2Fmoney.proto", "PROTOBUF", "message Money {}");
+    let reference = "/subjects/common%2Fmoney.proto/versions/1?format=serialized";
+    assert_eq!(bob.get(reference).0, 403);
+    let order = json!({
+        "schemaType": "PROTOBUF",
+        "schema": "package shop; import 'common/money.proto'; message created { optional Money total = 1; }",
+        "references": [{"name": "common/money.proto", "subject": "common/money.proto", "version": 1}],
+    });
+    assert_eq!(node.api.post("/subjects/orders-shop.created/versions", &order).0, 200);
+    assert_eq!(bob.get("/schemas/ids/2?format=serialized").0, 200);
+    assert_eq!(bob.get(reference).0, 200);
+    assert_eq!(bob.get("/subjects").1, json!(["orders-shop.created"]));
 }
 
 #[test]

@@ -42,6 +42,28 @@ fn every_node_reads_every_write_before_and_after_a_failover() {
 }
 
 #[test]
+fn the_reads_of_a_deserializer_need_no_quorum() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut cluster, apis) = start_cluster(dir.path());
+    let api = &apis[0];
+    api.register("common", "AVRO", &schema(1));
+    let order = json!({"schema": r#"["null","F"]"#, "references": [{"name": "F", "subject": "common", "version": 1}]});
+    assert_eq!(api.post("/subjects/orders-value/versions", &order).0, 200);
+    cluster.nodes[1].kill();
+    cluster.nodes[2].kill();
+    assert_eq!(api.get("/subjects/common/versions/2").0, 500);
+    for path in [
+        "/associations/resources/-/orders?resourceType=topic&associationType=value",
+        "/schemas/ids/2?subject=orders-value",
+        "/contexts/:.:/schemas/ids/2?subject=copy-value",
+        "/subjects/common/versions/1?deleted=true",
+    ] {
+        assert_eq!(api.get(path).0, 200, "{path}");
+    }
+    assert_eq!(api.post("/subjects/orders-value", &order).1["version"], 1);
+}
+
+#[test]
 fn a_peer_restores_the_schemas_that_an_unclean_election_truncated() {
     let dir = tempfile::tempdir().unwrap();
     let (mut cluster, apis) = start_cluster(dir.path());

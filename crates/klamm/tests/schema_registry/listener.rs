@@ -82,6 +82,44 @@ fn bad_requests_are_rejected_and_silent_connections_are_evicted() {
 }
 
 #[test]
+fn listed_origins_may_write_and_the_wildcard_only_reads() {
+    const TOOL: &str = "https://ui.example:8000";
+    for (extra, allowed_other) in [("", ""), (",*", "*")] {
+        let node = RegistryNode::start(&format!(
+            "klamm.schema.registry.authentication=optional\nklamm.schema.registry.access.control.allow.origin={TOOL}{extra}"
+        ));
+        let tool = node.api.with_header("Origin", TOOL);
+        let preflight = tool
+            .with_header("Access-Control-Request-Method", "PUT")
+            .with_header("Access-Control-Request-Headers", "authorization")
+            .send("OPTIONS", "/config", "");
+        assert_eq!(preflight.header("access-control-allow-headers"), "authorization");
+        preflight.header("access-control-allow-methods").assert_contains("PUT");
+        let other = node.api.with_header("Origin", "https://ui.example");
+        for (response, status, origin) in [
+            (preflight, 204, TOOL),
+            (tool.send("PUT", "/config", "{}"), 200, TOOL),
+            (
+                tool.with_header("Authorization", "Basic").send("GET", "/config", ""),
+                401,
+                TOOL,
+            ),
+            (other.send("GET", "/config", ""), 200, allowed_other),
+            (other.send("PUT", "/config", "{}"), 403, allowed_other),
+        ] {
+            assert_eq!(
+                (response.status, response.header("access-control-allow-origin")),
+                (status, origin)
+            );
+            assert_eq!(
+                response.header("access-control-allow-credentials") == "true",
+                origin == TOOL
+            );
+        }
+    }
+}
+
+#[test]
 fn dev_serves_the_registry_to_clients_but_not_to_web_pages() {
     let dir = tempfile::tempdir().unwrap();
     let server = format!("127.0.0.1:{}", reserve_port_pair());

@@ -147,6 +147,7 @@ fn registry(io: &Io, metadata: &MetadataCache) -> Registry {
         topic: "_schemas".to_owned(),
         group: "schema-registry".to_owned(),
         is_exclusive: false,
+        default_level: Default::default(),
         accepted_start_offset: 0,
     })
 }

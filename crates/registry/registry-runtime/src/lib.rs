@@ -22,4 +22,5 @@ pub mod validation;
 mod writer;
 
 pub use error::StoreError;
+pub use klamm_registry::Level;
 pub use registry::{Registry, RegistryParts};

@@ -79,7 +79,7 @@ metrics! {
     PENDING_REQUESTS "klamm_schema_registry_pending_requests" "Registry requests that wait for the topic or for a decision";
     LOADS "klamm_schema_registry_loads_total" "Times that this node read _schemas from its start";
     BARRIERS "klamm_schema_registry_barriers_total" "Queries for the proven end offset of _schemas";
-    UNPROVEN_READS "klamm_schema_registry_unproven_reads_total" "Lookups of known IDs that were served while _schemas was unavailable";
+    UNPROVEN_READS "klamm_schema_registry_unproven_reads_total" "Reads that were served while _schemas was unavailable";
     WRITES "klamm_schema_registry_writes_total" "Batches of this node that took effect in _schemas";
     WRITE_CONFLICTS "klamm_schema_registry_write_conflicts_total" "Writes that were decided again because another batch was appended first";
     ERRORS "klamm_schema_registry_store_errors_total" "Registry requests that failed because _schemas could not be read or written";

@@ -6,7 +6,7 @@ use std::{fmt, io};
 use klamm_io::{Io, NetworkThreads, TaskKind};
 use klamm_lifecycle::BrokerChannels;
 use klamm_quorum::MetadataCache;
-use klamm_registry::{Access, RegistryState, Request, Response};
+use klamm_registry::{Access, Level, RegistryState, Request, Response};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
@@ -32,6 +32,8 @@ pub struct RegistryParts {
     pub group: String,
     /// Whether the operator has declared that no other registry will start, which allows changes under any leader.
     pub is_exclusive: bool,
+    /// The compatibility level of the subjects for which the topic stores none.
+    pub default_level: Level,
     /// The offset before which the operator accepts that records of the topic were deleted.
     pub accepted_start_offset: i64,
 }
@@ -71,8 +73,9 @@ impl Registry {
         Ok(())
     }
 
-    /// Executes a request on the current state. During an outage, only lookups of known IDs succeed.
+    /// Executes a request on the current state. During an outage, only the reads of known schemas succeed.
     pub async fn execute(&self, request: Request, access: Arc<dyn Access + Send + Sync>) -> Response {
+        let request = request.with_default_level(self.0.parts.default_level);
         let call = Arc::new(Call { request, access });
         let result = match self.service() {
             Ok(service) => service
@@ -164,14 +167,17 @@ impl Service {
         Ok(response)
     }
 
-    /// Serves a read under the lease, or the lookup of a known ID, whose meaning never changes. Returns `None` if the
+    /// Serves a read under the lease, or during an outage one that accepts a stale state. Returns `None` if the
     /// request needs a barrier. A failure or an inferred context needs one, because the schema may just have been added.
     async fn try_read(&self, call: &Arc<Call>) -> Option<Response> {
         let has_lease = self.barrier.has_lease();
-        if call.request.may_write() || !(has_lease || call.request.is_lookup_by_id()) {
+        if call.request.may_write() || !(has_lease || call.request.accepts_stale_state()) {
             return None;
         }
         let is_proven = has_lease || Box::pin(self.barrier.try_renew_lease()).await;
+        if !is_proven && self.store.read(|replay| replay.tail.load_count == 0) {
+            return None;
+        }
         let decision = self.store.decide(call).await;
         if decision.response.status != 200 || decision.is_context_inferred {
             return None;

@@ -4,10 +4,18 @@
 pub trait Access {
     fn can_read(&self, subject: &str) -> bool;
 
-    /// Returns whether the client may change the subject. It may then also read it, because serializers look schemas up.
+    /// Returns whether the client may register versions. It may then also read it, because serializers look schemas up.
     fn can_write(&self, subject: &str) -> bool;
 
-    /// Returns whether the client may change settings that affect several subjects, and choose IDs.
+    fn can_delete(&self, subject: &str) -> bool;
+
+    /// Returns whether the client may change the subject's mode and config.
+    fn can_configure(&self, subject: &str) -> bool;
+
+    /// Returns whether the client may change the modes and configs that subjects inherit.
+    fn can_configure_contexts(&self) -> bool;
+
+    /// Returns whether the client may choose IDs, delete contexts and export the registry.
     fn can_administer(&self) -> bool;
 }
 
@@ -24,11 +32,19 @@ impl Access for Unrestricted {
         true
     }
 
+    fn can_delete(&self, _subject: &str) -> bool {
+        true
+    }
+
+    fn can_configure(&self, _subject: &str) -> bool {
+        true
+    }
+
+    fn can_configure_contexts(&self) -> bool {
+        true
+    }
+
     fn can_administer(&self) -> bool {
         true
     }
-}
-
-pub(crate) fn is_visible(access: &dyn Access, subject: &str) -> bool {
-    access.can_read(subject) || access.can_write(subject)
 }

@@ -1,6 +1,7 @@
 //! The content that an ID stands for, and its GUID.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::OnceLock;
 use std::sync::atomic::AtomicU32;
 
 use klamm_schema::{Guid, SchemaType};
@@ -18,6 +19,8 @@ pub struct Content {
     attachments: Option<Box<Attachments>>,
     /// A cache for lookups: the hash of the text as Klamm would print it, or 0 before the first use.
     pub(crate) reprinted_hash: AtomicU32,
+    /// A cache for authorization: the names of the records that the schema declares.
+    pub(crate) record_names: OnceLock<Box<[String]>>,
 }
 
 #[derive(Debug, Default, PartialEq)]
@@ -59,6 +62,7 @@ impl Content {
             text: text.into(),
             attachments: (attachments != Attachments::default()).then(|| Box::new(attachments)),
             reprinted_hash: AtomicU32::new(0),
+            record_names: OnceLock::new(),
         }
     }
 

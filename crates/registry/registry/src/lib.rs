@@ -27,7 +27,7 @@ pub use error::{ApiError, RecordProblem, code};
 pub use record::{RECORD_BYTES_MAX, Record, ReservedId, SchemaValue, TOPIC};
 pub use request::{HttpRequest, REQUEST_BYTES_MAX, Request};
 pub use response::Response;
-pub use settings::{Config, Mode};
+pub use settings::{Config, Level, Mode};
 pub use source::SchemaSource;
 pub use state::{RegistryState, Restoration, Statistics};
 pub use subject::{qualify_subject, split_subject};

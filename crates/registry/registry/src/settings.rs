@@ -21,14 +21,15 @@ pub struct Config {
     pub(crate) default_metadata: Option<Box<Metadata>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) override_metadata: Option<Box<Metadata>>,
-    /// Settings that have no effect in Klamm. Updates preserve them for a swap back.
+    /// The remaining settings, of which only `validateNewSchemas` has an effect. Updates preserve them for a swap back.
     #[serde(flatten)]
     pub(crate) other: Map<String, Value>,
 }
 
+/// A compatibility level.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-pub(crate) enum Level {
+pub enum Level {
     None,
     #[default]
     Backward,
@@ -78,12 +79,22 @@ impl Config {
         }
     }
 
+    /// Returns the value of `validateNewSchemas`, or `None` if it is not set.
+    pub(crate) fn validates_new_schemas(&self) -> Option<bool> {
+        self.other.get(VALIDATE_NEW_SCHEMAS)?.as_bool()
+    }
+
     pub(crate) fn level(&self) -> Level {
         self.compatibility_level.unwrap_or_default()
     }
 }
 
 impl Level {
+    /// Parses the name of a level in any case.
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::deserialize(Value::from(name.to_ascii_uppercase())).ok()
+    }
+
     pub(crate) fn is_backward(self) -> bool {
         !matches!(self, Self::None | Self::Forward | Self::ForwardTransitive)
     }
@@ -107,3 +118,5 @@ impl Mode {
         matches!(self, Self::ReadOnly | Self::ReadOnlyOverride)
     }
 }
+
+pub(crate) const VALIDATE_NEW_SCHEMAS: &str = "validateNewSchemas";

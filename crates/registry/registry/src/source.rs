@@ -6,7 +6,6 @@ use std::sync::Arc;
 use klamm_schema::limits::REFERENCES_MAX;
 use klamm_schema::{Guid, ResolvedReference, Schema, Strictness};
 
-use crate::access::{Access, is_visible};
 use crate::content::{Content, Reference};
 use crate::error::{ApiError, ApiResult};
 use crate::state::{Entry, RegistryState};
@@ -21,17 +20,12 @@ pub struct SchemaSource {
 }
 
 impl SchemaSource {
-    pub(crate) fn of(state: &RegistryState, entry: Entry<'_>, access: &dyn Access) -> ApiResult<Self> {
-        Self::collect(state, entry.subject, &entry.content, access)
+    pub(crate) fn of(state: &RegistryState, entry: Entry<'_>) -> ApiResult<Self> {
+        Self::collect(state, entry.subject, &entry.content)
     }
 
     /// Follows the references depth first. The first reference with a name defines it, which also ends cycles.
-    pub(crate) fn collect(
-        state: &RegistryState,
-        subject: &str,
-        content: &Arc<Content>,
-        access: &dyn Access,
-    ) -> ApiResult<Self> {
+    pub(crate) fn collect(state: &RegistryState, subject: &str, content: &Arc<Content>) -> ApiResult<Self> {
         let mut dependencies = Vec::new();
         let mut names = BTreeSet::new();
         let mut path = vec![(None, subject, content.references().iter())];
@@ -45,7 +39,7 @@ impl SchemaSource {
                 continue;
             }
             check_reference_count(names.len())?;
-            let target = resolve_reference(state, referrer, reference, access)?;
+            let target = resolve_reference(state, referrer, reference)?;
             let dependency = (reference.name.clone(), Arc::clone(&target.content));
             path.push((
                 Some(dependency),
@@ -78,6 +72,18 @@ impl SchemaSource {
         self.parse_with(Strictness::Lenient)
     }
 
+    /// Returns the reasons why a strict parser rejects the schema: all of them for Avro, and the first for the other formats.
+    pub(crate) fn find_violations(&self) -> ApiResult<Vec<ApiError>> {
+        let Err(error) = self.parse_with(Strictness::Strict) else {
+            return Ok(Vec::new());
+        };
+        let reasons = self.parse()?.find_avro_violations()?;
+        if reasons.is_empty() {
+            return Ok(vec![error]);
+        }
+        Ok(reasons.into_iter().map(ApiError::invalid_schema).collect())
+    }
+
     pub(crate) fn parse_with(&self, strictness: Strictness) -> ApiResult<Schema> {
         let references = self.dependencies.iter().map(|(name, content)| ResolvedReference {
             name,
@@ -98,14 +104,8 @@ pub(crate) fn resolve_reference<'a>(
     state: &'a RegistryState,
     referrer: &str,
     reference: &Reference,
-    access: &dyn Access,
 ) -> ApiResult<Entry<'a>> {
     let subject = qualify_subject(context_of(referrer), &reference.subject);
-    if !is_visible(access, &subject) {
-        return Err(ApiError::denied(format_args!(
-            "read the referenced subject '{subject}'"
-        )));
-    }
     let version = reference.version;
     let target = if version == -1 {
         state.latest(&subject)

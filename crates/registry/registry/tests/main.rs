@@ -2,6 +2,7 @@
 
 mod access;
 mod compaction;
+mod evolution;
 mod foreign_records;
 mod harness;
 mod ids;

@@ -1,6 +1,7 @@
 //! Metrics, client telemetry, quota windows, the console and the schema registry.
 
 use crate::definition::{keys, low};
+use crate::validator::Validator;
 use crate::value::Password;
 
 keys! {
@@ -112,6 +113,18 @@ keys! {
     /// listeners, except the inter-broker listener if there are others.
     KLAMM_SCHEMA_REGISTRY_SASL_LISTENER_NAMES: Vec<String> =
         low("klamm.schema.registry.sasl.listener.names", "").set_of(&[]).internal();
+    /// Compatibility level of the subjects for which the topic stores none, like schema.compatibility.level of Confluent Schema
+    /// Registry.
+    KLAMM_SCHEMA_REGISTRY_COMPATIBILITY_LEVEL: String = low("klamm.schema.registry.compatibility.level", "BACKWARD")
+        .valid(Validator::OneOfIgnoringCase(&[
+            "NONE", "BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE",
+        ]))
+        .internal();
+    /// Whether Write on a topic also allows deleting and configuring its subjects, as in Klamm 0.3.
+    KLAMM_SCHEMA_REGISTRY_LEGACY_ACLS: bool = low("klamm.schema.registry.legacy.acls", "false").internal();
+    /// Origins of the web applications that may call the schema registry (CORS), as scheme://host:port; * lets every site read.
+    KLAMM_SCHEMA_REGISTRY_ACCESS_CONTROL_ALLOW_ORIGIN: Vec<String> =
+        low("klamm.schema.registry.access.control.allow.origin", "").set_of(&[]).internal();
     /// Maximum number of connections to each address of the schema registry.
     KLAMM_SCHEMA_REGISTRY_MAX_CONNECTIONS: i32 = low("klamm.schema.registry.max.connections", "10000").at_least(1).internal();
 }

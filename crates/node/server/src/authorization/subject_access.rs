@@ -6,8 +6,8 @@
 //! | `orders-com.acme.Order`, where the record's name starts with a capital letter | `orders` |
 //! | any other, such as `com.acme.Order` or `shared-types.proto` | the subject's name; the topic need not exist |
 //!
-//! Reading a subject needs Read or Write on its topic, and changing it needs Write. Changing a context or the whole registry
-//! needs Alter on the cluster.
+//! Reading a subject needs Read or Write on its topic, registering needs Write, deleting needs Delete, and its mode and config need
+//! AlterConfigs. `klamm-registry` adds the rules that depend on the stored schemas: references, and record names in lower case.
 
 use std::net::SocketAddr;
 
@@ -55,6 +55,12 @@ impl SubjectAccess {
         }
     }
 
+    /// Checks an operation on the subject's topic, for which Write suffices under the rule of Klamm 0.3.
+    fn check_change(&self, operation: Operation, subject: &str) -> bool {
+        let alternative = self.client.has_legacy_subject_acls().then_some(Operation::Write);
+        self.check(operation, alternative, Some(topic_of_subject(subject)))
+    }
+
     fn allows(&self, operation: Operation, topic: Option<&str>) -> bool {
         let resource = topic.map_or(Resource::Cluster, Resource::Topic);
         self.client
@@ -82,6 +88,18 @@ impl klamm_registry::Access for SubjectAccess {
 
     fn can_write(&self, subject: &str) -> bool {
         self.check(Operation::Write, None, Some(topic_of_subject(subject)))
+    }
+
+    fn can_delete(&self, subject: &str) -> bool {
+        self.check_change(Operation::Delete, subject)
+    }
+
+    fn can_configure(&self, subject: &str) -> bool {
+        self.check_change(Operation::AlterConfigs, subject)
+    }
+
+    fn can_configure_contexts(&self) -> bool {
+        self.check(Operation::AlterConfigs, Some(Operation::Alter), None)
     }
 
     fn can_administer(&self) -> bool {

@@ -2,9 +2,11 @@
 
 use std::cell::Cell;
 
-use crate::access::{Access, is_visible};
+use super::permissions::{self, Permission};
+use crate::access::Access;
 use crate::error::{ApiError, ApiResult, code};
-use crate::request::{Query, Selector};
+use crate::request::{Query, Request, Selector};
+use crate::settings::{Config, Level};
 use crate::source::SchemaSource;
 use crate::state::{Entry, RegistryState};
 
@@ -12,35 +14,30 @@ pub(super) struct Call<'a> {
     pub(super) state: &'a RegistryState,
     pub(super) access: &'a dyn Access,
     pub(super) query: &'a Query,
+    pub(super) default_level: Level,
     parsed_bytes: Cell<usize>,
 }
 
 impl<'a> Call<'a> {
-    pub(super) fn new(state: &'a RegistryState, access: &'a dyn Access, query: &'a Query) -> Self {
+    pub(super) fn new(state: &'a RegistryState, access: &'a dyn Access, request: &'a Request) -> Self {
         Self {
             state,
             access,
-            query,
+            query: &request.query,
+            default_level: request.default_level,
             parsed_bytes: Cell::new(0),
         }
     }
 
     pub(super) fn can_see(&self, subject: &str) -> bool {
-        is_visible(self.access, subject)
+        permissions::allows(self, Permission::Read, subject)
     }
 
-    pub(super) fn authorize_read(&self, subject: &str) -> ApiResult<()> {
-        if !self.can_see(subject) {
-            return Err(ApiError::denied(format_args!("read subject '{subject}'")));
-        }
-        Ok(())
-    }
-
-    pub(super) fn authorize_write(&self, subject: &str) -> ApiResult<()> {
-        if !self.access.can_write(subject) {
-            return Err(ApiError::denied(format_args!("change subject '{subject}'")));
-        }
-        Ok(())
+    /// Returns the config that applies to a scope. It always has a level.
+    pub(super) fn effective_config(&self, scope: &str) -> Config {
+        let mut config = self.state.effective_config(scope);
+        config.compatibility_level.get_or_insert(self.default_level);
+        config
     }
 
     pub(super) fn authorize_administration(&self) -> ApiResult<()> {

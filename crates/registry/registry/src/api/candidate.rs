@@ -1,6 +1,7 @@
 //! The schema in a request: its stored form, and the existing version that equals it.
 
 use std::cell::OnceCell;
+use std::collections::BTreeSet;
 use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -8,13 +9,14 @@ use std::sync::atomic::Ordering;
 use klamm_schema::{Guid, Schema, SchemaType, Strictness};
 
 use super::Call;
-use crate::access::Unrestricted;
+use super::permissions::can_read_version;
 use crate::content::{Attachments, Content, Metadata, Reference};
 use crate::error::{ApiError, ApiResult, code};
 use crate::request::SchemaRequest;
 use crate::settings::{Config, Mode};
 use crate::source::{SchemaSource, check_reference_count, resolve_reference};
 use crate::state::{Entry, Version};
+use crate::subject::{context_of, qualify_subject};
 
 pub(super) struct Candidate<'a> {
     call: &'a Call<'a>,
@@ -34,10 +36,15 @@ pub(super) struct Candidate<'a> {
 impl<'a> Candidate<'a> {
     /// Resolves a request. Without a schema, it means the subject's latest one, so that a client can change only metadata.
     pub(super) fn new(call: &'a Call<'a>, subject: &'a str, request: &'a SchemaRequest) -> ApiResult<Self> {
-        let config = call.state.effective_config(subject);
+        let config = call.effective_config(subject);
         let is_import = call.state.effective_mode(subject) == Mode::Import;
         let latest = call.state.latest(subject).map(|entry| &entry.version.content);
-        let text = request.schema.as_ref().filter(|text| !text.trim().is_empty());
+        // A Protobuf file with only comments is stored as an empty text, which an import must be able to restore.
+        let is_restored = is_import && request.guid.is_some();
+        let text = request
+            .schema
+            .as_ref()
+            .filter(|text| is_restored || !text.trim().is_empty());
         let is_normalized = text.is_some() && (call.query.flag("normalize") || config.normalize == Some(true));
         let submitted = match text {
             Some(text) => {
@@ -75,15 +82,16 @@ impl<'a> Candidate<'a> {
 
     /// Returns the schema and the text to store. An import accepts every schema that another registry may have stored.
     pub(super) fn parse(&self) -> ApiResult<&(Schema, String)> {
-        let strictness = if self.is_import {
-            Strictness::Lenient
-        } else {
-            Strictness::Strict
+        let parse = || match self.config.validates_new_schemas() {
+            _ if self.is_import => self.parse_with(Strictness::Lenient),
+            Some(false) => self.parse_with(Strictness::Lenient),
+            Some(true) => self.parse_with(Strictness::Strict),
+            None => self.parse_with(Strictness::Strict).or_else(|error| {
+                self.check_violations_are_inherited(error)?;
+                self.parse_with(Strictness::Lenient)
+            }),
         };
-        self.parsed
-            .get_or_init(|| self.parse_with(strictness))
-            .as_ref()
-            .map_err(Clone::clone)
+        self.parsed.get_or_init(parse).as_ref().map_err(Clone::clone)
     }
 
     /// Finds the latest eligible version with this schema. Fails if there is none and the schema is invalid.
@@ -159,8 +167,35 @@ impl<'a> Candidate<'a> {
         (content.guid() == guid).then_some(content)
     }
 
+    /// Accepts a schema that failed with `error` if the latest version or a reference already has each of its violations, so
+    /// that a subject from a more lenient registry can evolve.
+    fn check_violations_are_inherited(&self, error: ApiError) -> ApiResult<()> {
+        let state = self.call.state;
+        let references = self.submitted.references().iter();
+        let referenced = references.filter_map(|reference| resolve_reference(state, self.subject, reference).ok());
+        let stored = state.latest(self.subject).into_iter().chain(referenced);
+        let sources = stored
+            .filter_map(|entry| SchemaSource::of(state, entry).ok())
+            .take_while(|source| self.call.may_parse(source));
+        let violations = sources.flat_map(|source| source.find_violations().unwrap_or_default());
+        let inherited: BTreeSet<String> = violations.map(|violation| violation.message).collect();
+        if inherited.is_empty() {
+            return Err(error);
+        }
+        let mut violations = SchemaSource::collect(state, self.subject, &self.submitted)?
+            .find_violations()?
+            .into_iter();
+        match violations.find(|violation| !inherited.contains(&violation.message)) {
+            Some(new) => Err(ApiError::new(
+                new.code,
+                format!("{new}. Correct it, or set validateNewSchemas=false for the subject"),
+            )),
+            None => Ok(()),
+        }
+    }
+
     fn parse_with(&self, strictness: Strictness) -> ApiResult<(Schema, String)> {
-        let source = SchemaSource::collect(self.call.state, self.subject, &self.submitted, self.call.access)?;
+        let source = SchemaSource::collect(self.call.state, self.subject, &self.submitted)?;
         let schema = source.parse_with(strictness)?;
         let text = if self.is_normalized {
             schema.normalized_text()
@@ -210,7 +245,13 @@ fn resolve_references(
     check_reference_count(references.len())?;
     let mut references = references.to_vec();
     for reference in &mut references {
-        reference.version = resolve_reference(call.state, subject, reference, call.access)?.number;
+        let target = resolve_reference(call.state, subject, reference);
+        let name = qualify_subject(context_of(subject), &reference.subject);
+        // This check keeps a client from making a schema readable by referencing it.
+        if !matches!(target, Ok(entry) if can_read_version(call, entry)) && !call.can_see(&name) {
+            return Err(ApiError::denied(format_args!("read the referenced subject '{name}'")));
+        }
+        reference.version = target?.number;
     }
     if is_normalized {
         references.sort_by(|a, b| (&a.subject, a.version, &a.name).cmp(&(&b.subject, b.version, &b.name)));
@@ -221,7 +262,7 @@ fn resolve_references(
 
 /// Prints a stored schema in Klamm's layout and caches the hash. Returns `None` if it cannot be parsed.
 fn reprint(call: &Call<'_>, entry: Entry<'_>) -> ApiResult<Option<String>> {
-    let source = SchemaSource::of(call.state, entry, &Unrestricted)?;
+    let source = SchemaSource::of(call.state, entry)?;
     if !call.may_parse(&source) {
         let message = format!(
             "The versions of subject '{}' are still being indexed. Retry the request",

@@ -1,6 +1,7 @@
 //! Applies a subject's compatibility level: selects the earlier versions, and the directions in which to compare them.
 
-use klamm_schema::{Budget, Schema};
+use klamm_schema::limits::STEPS_MAX;
+use klamm_schema::{Budget, Incompatibility, Schema};
 use serde_json::json;
 
 use super::call::PARSED_BYTES_MAX;
@@ -61,19 +62,19 @@ fn find_incompatibilities(
     };
     let versions = call.state.versions(candidate.subject).rev();
     let versions = versions.filter(|entry| entry.is_live() && only.is_none_or(|only| only.number == entry.number));
-    let mut budget = Budget::default();
+    let mut budget = Budget::new(REQUEST_STEPS_MAX);
     let mut messages = Vec::new();
     for entry in versions.filter(is_in_group).take(level.depth()) {
         let old = parse_earlier(call, entry)?;
         let number = entry.number;
         if level.is_backward() {
-            let found = new.check_reads(&old, &mut budget)?.into_iter();
+            let found = compare(new, &old, &mut budget)?.into_iter();
             messages.extend(
                 found.map(|reason| format!("The new schema cannot read data of version {number} (BACKWARD): {reason}")),
             );
         }
         if level.is_forward() {
-            let found = old.check_reads(new, &mut budget)?.into_iter();
+            let found = compare(&old, new, &mut budget)?.into_iter();
             messages.extend(
                 found.map(|reason| format!("Version {number} cannot read data of the new schema (FORWARD): {reason}")),
             );
@@ -85,9 +86,20 @@ fn find_incompatibilities(
     Ok(messages)
 }
 
-/// Parses a stored version. The client must be allowed to read its references, because messages name their fields.
+/// Compares one pair of schemas within its own budget, and charges the steps to the budget of the request.
+fn compare(reader: &Schema, writer: &Schema, total: &mut Budget) -> ApiResult<Vec<Incompatibility>> {
+    let mut budget = Budget::new(STEPS_MAX);
+    let found = reader.check_reads(writer, &mut budget)?;
+    total.spend(STEPS_MAX - budget.steps_left()).map_err(|_| {
+        ApiError::invalid_schema(
+            "comparing it with all versions is too complex. Delete old versions, or use a level that is not transitive",
+        )
+    })?;
+    Ok(found)
+}
+
 fn parse_earlier(call: &Call<'_>, entry: Entry<'_>) -> ApiResult<Schema> {
-    let source = SchemaSource::of(call.state, entry, call.access)?;
+    let source = SchemaSource::of(call.state, entry)?;
     if !call.may_parse(&source) {
         let limit = PARSED_BYTES_MAX >> 20;
         let message = format!(
@@ -103,3 +115,6 @@ fn parse_earlier(call: &Call<'_>, entry: Entry<'_>) -> ApiResult<Schema> {
         ApiError::new(error.code, message)
     })
 }
+
+/// Limits a long history of pairs that each nearly exhaust their budget. Ordinary schemas reach [`PARSED_BYTES_MAX`] first.
+const REQUEST_STEPS_MAX: usize = 40 * STEPS_MAX;

@@ -1,6 +1,6 @@
 //! Klamm's own routes for administrators: the complete export, and the reservation of IDs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
 
@@ -9,7 +9,8 @@ use crate::batch::Batch;
 use crate::error::{ApiError, code};
 use crate::record::{Key, ReservedId, encode_json};
 use crate::request::IdUpdate;
-use crate::subject::{check_scope, is_context_scope, parse_context};
+use crate::settings::{Config, Level};
+use crate::subject::{check_scope, is_context_scope, parse_context, qualify_subject};
 
 /// Returns the settings and reserved IDs or, given `subject` and `version`, the next page of versions after that one.
 ///
@@ -29,7 +30,7 @@ pub(super) fn export(call: &Call<'_>) -> Reply {
         let mut reserved: Vec<_> = unused.filter_map(|id| state.ids.marker(id)).collect();
         reserved.sort_by(|a, b| (&a.context, a.id).cmp(&(&b.context, b.id)));
         return reply(
-            json!({"revision": state.revision, "configs": state.configs, "modes": state.modes, "reservedIds": reserved}),
+            json!({"revision": state.revision, "configs": export_configs(call), "modes": state.modes, "reservedIds": reserved}),
         );
     };
     let cursor = (first, call.query.number("version")?);
@@ -49,6 +50,23 @@ pub(super) fn export(call: &Call<'_>) -> Reply {
         }
     }
     reply(json!({"revision": state.revision, "versions": versions}))
+}
+
+/// Returns the stored configs. A level from the node's properties is added to each context that uses it, so that an import keeps it.
+fn export_configs(call: &Call<'_>) -> BTreeMap<String, Config> {
+    let mut configs = call.state.configs.clone();
+    for context in call
+        .state
+        .ids
+        .contexts()
+        .filter(|context| call.state.has_context(context))
+    {
+        let scope = qualify_subject(context, "");
+        if call.default_level != Level::default() && call.state.effective_config(&scope).compatibility_level.is_none() {
+            configs.entry(scope.into_owned()).or_default().compatibility_level = Some(call.default_level);
+        }
+    }
+    configs
 }
 
 pub(super) fn update_ids(call: &Call<'_>, update: &IdUpdate, batch: &mut Batch<'_>) -> Reply {

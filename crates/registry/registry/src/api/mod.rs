@@ -6,6 +6,7 @@ mod compatibility;
 mod contexts;
 mod deletion;
 mod maintenance;
+mod permissions;
 mod registration;
 mod schema_body;
 mod schemas;
@@ -39,7 +40,7 @@ type Reply = ApiResult<Vec<u8>>;
 
 /// Decides a request on behalf of the client with the permissions `access`.
 pub fn decide(state: &RegistryState, request: &Request, access: &dyn Access) -> Decision {
-    let call = Call::new(state, access, &request.query);
+    let call = Call::new(state, access, request);
     let mut batch = Batch::new(state);
     let mut records = Vec::new();
     let response = match dispatch(&call, request, &mut batch) {
@@ -88,16 +89,8 @@ fn dispatch(call: &Call<'_>, request: &Request, batch: &mut Batch<'_>) -> Reply 
         Operation::Export => maintenance::export(call),
         Operation::UpdateIds(update) => maintenance::update_ids(call, update, batch),
         Operation::Subject(subject, operation) => {
-            let authorize = if request.may_write() {
-                Call::authorize_write
-            } else {
-                Call::authorize_read
-            };
-            authorize(call, subject)?;
             let target = call.state.resolve_alias(subject);
-            if target != *subject {
-                authorize(call, &target)?;
-            }
+            permissions::authorize_operation(call, subject, &target, operation)?;
             dispatch_subject(call, &target, operation, batch)
         }
         Operation::Settings(scope, operation) => {

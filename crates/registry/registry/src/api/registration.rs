@@ -86,7 +86,7 @@ fn prepare_registration(call: &Call<'_>, candidate: &Candidate<'_>, batch: &mut 
     }
     let content = Arc::new(candidate.to_content(number)?);
     for reference in content.references() {
-        let target = resolve_reference(state, subject, reference, call.access)?;
+        let target = resolve_reference(state, subject, reference)?;
         if !target.is_live() {
             let reason = format!(
                 "the referenced version {} of subject '{}' is deleted",

@@ -102,7 +102,7 @@ impl<'a> SchemaBody<'a> {
             return Ok(None);
         }
         let (subject, content) = self.origin;
-        Ok(SchemaSource::collect(call.state, subject, content, call.access)?
+        Ok(SchemaSource::collect(call.state, subject, content)?
             .parse()?
             .formatted_text(format)?)
     }

@@ -1,4 +1,4 @@
-//! The routes under `/schemas`. A client may read an ID or GUID if it may read any subject that has it.
+//! The routes under `/schemas`. A client may read an ID or GUID if it may read any version that has it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -6,6 +6,7 @@ use std::fmt::Display;
 use klamm_schema::{Guid, SchemaId};
 use serde_json::json;
 
+use super::permissions::can_read_version;
 use super::schema_body::SchemaBody;
 use super::{Call, Reply, reply};
 use crate::error::{ApiError, ApiResult, code};
@@ -147,12 +148,12 @@ fn find_uses<'a>(call: &Call<'a>, number: i32) -> ApiResult<BTreeSet<(&'a str, i
 }
 
 /// Chooses the readable version that represents a schema: a live one among the first few, or else the first.
-fn choose<'a>(call: &Call<'_>, entries: impl Iterator<Item = Entry<'a>>) -> ApiResult<Option<Entry<'a>>> {
+fn choose<'a>(call: &Call<'a>, entries: impl Iterator<Item = Entry<'a>>) -> ApiResult<Option<Entry<'a>>> {
     let mut entries = entries.peekable();
     if entries.peek().is_none() {
         return Ok(None);
     }
-    let first = entries.find(|entry| call.can_see(entry.subject));
+    let first = entries.find(|entry| can_read_version(call, *entry));
     let first = first.ok_or_else(|| ApiError::denied("read any subject of this schema"))?;
     if first.is_live() {
         return Ok(Some(first));

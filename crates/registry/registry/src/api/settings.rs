@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use super::deletion::check_unreferenced;
+use super::permissions::{self, Permission};
 use super::{Call, Reply, reply};
 use crate::batch::Batch;
 use crate::error::{ApiError, ApiResult, code};
@@ -13,18 +14,17 @@ use crate::subject::{GLOBAL_SCOPE, check_scope, context_of, is_context_scope, qu
 /// Authorizes access to the settings of a scope. Every client may read those of a context, which its subjects inherit.
 pub(super) fn authorize(call: &Call<'_>, scope: &str, is_write: bool) -> ApiResult<()> {
     match (is_context_scope(scope), is_write) {
-        (true, true) => call.authorize_administration(),
+        (true, true) => authorize_context_change(call),
         (true, false) => Ok(()),
-        (false, true) => call.authorize_write(scope),
-        (false, false) => call.authorize_read(scope),
+        (false, true) => permissions::authorize(call, Permission::Configure, scope),
+        (false, false) if call.can_see(scope) || permissions::allows(call, Permission::Configure, scope) => Ok(()),
+        (false, false) => permissions::authorize(call, Permission::Read, scope),
     }
 }
 
 pub(super) fn get_config(call: &Call<'_>, scope: &str) -> Reply {
     let config = if call.query.flag("defaultToGlobal") {
-        let mut config = call.state.effective_config(scope);
-        config.compatibility_level.get_or_insert_default();
-        Some(config)
+        Some(call.effective_config(scope))
     } else {
         own_config(call, scope)
     };
@@ -35,7 +35,7 @@ pub(super) fn get_config(call: &Call<'_>, scope: &str) -> Reply {
 pub(super) fn update_config(call: &Call<'_>, scope: &str, update: &Config, batch: &mut Batch<'_>) -> Reply {
     check_scope(scope)?;
     if let Some(alias) = update.alias.as_ref().filter(|alias| !alias.is_empty()) {
-        call.authorize_read(&qualify_subject(context_of(scope), alias))?;
+        permissions::authorize(call, Permission::Read, &qualify_subject(context_of(scope), alias))?;
     }
     call.check_writable(scope)?;
     let merged = update
@@ -87,12 +87,21 @@ pub(super) fn delete_mode(call: &Call<'_>, scope: &str, batch: &mut Batch<'_>) -
     reply(json!({"mode": mode}))
 }
 
-/// Keeps a subject's writer from bypassing the mode that an administrator set for its context.
+/// Keeps a subject's owner from bypassing the mode that an administrator set for its context.
 fn authorize_override(call: &Call<'_>, scope: &str) -> ApiResult<()> {
     if call.state.effective_mode(&qualify_subject(context_of(scope), "")) == Mode::ReadWrite {
         return Ok(());
     }
-    call.authorize_administration()
+    authorize_context_change(call)
+}
+
+fn authorize_context_change(call: &Call<'_>) -> ApiResult<()> {
+    if !call.access.can_configure_contexts() {
+        return Err(ApiError::denied(
+            "change or override the settings of a context, which needs AlterConfigs on the cluster",
+        ));
+    }
+    Ok(())
 }
 
 /// Checks that a scope has no live versions, and purges its soft-deleted ones.
@@ -111,7 +120,7 @@ fn clear_scope(call: &Call<'_>, scope: &str, batch: &mut Batch<'_>) -> ApiResult
     let entries: Vec<_> = state.versions_in_scope(scope).collect();
     entries
         .iter()
-        .try_for_each(|entry| call.authorize_write(entry.subject))?;
+        .try_for_each(|entry| permissions::authorize(call, Permission::Delete, entry.subject))?;
     check_unreferenced(state, &entries)?;
     batch.purge(&entries);
     batch.put(&Key::ClearSubject(scope.to_owned()), encode_scoped(scope, json!({})));
@@ -121,8 +130,8 @@ fn clear_scope(call: &Call<'_>, scope: &str, batch: &mut Batch<'_>) -> ApiResult
 /// Returns the config that the scope itself has. Clients require a level, so a missing one is filled in.
 fn own_config(call: &Call<'_>, scope: &str) -> Option<Config> {
     let (mut config, level) = match call.state.configs.get(scope) {
-        Some(config) => (config.clone(), call.state.effective_config(scope).level()),
-        None => has_defaults(scope).then(Default::default)?,
+        Some(config) => (config.clone(), call.effective_config(scope).level()),
+        None => has_defaults(scope).then(|| (Config::default(), call.default_level))?,
     };
     config.compatibility_level = Some(level);
     Some(config)

@@ -9,6 +9,7 @@ pub(crate) use self::query::Query;
 pub(crate) use self::route::{Operation, Selector, SettingsOperation, SubjectOperation, View};
 use crate::error::ApiError;
 use crate::response::{Response, negotiate};
+use crate::settings::Level;
 
 /// The parts of an HTTP request that the API reads.
 #[derive(Clone, Copy, Debug, Default)]
@@ -26,6 +27,7 @@ pub struct Request {
     pub(crate) operation: Operation,
     pub(crate) query: Query,
     pub(crate) response_type: &'static str,
+    pub(crate) default_level: Level,
 }
 
 impl Request {
@@ -37,6 +39,7 @@ impl Request {
             operation,
             query,
             response_type,
+            default_level: Level::default(),
         })
     }
 
@@ -46,6 +49,11 @@ impl Request {
             cluster_id.clone_into(id);
         }
         self
+    }
+
+    /// Supplies the compatibility level of the subjects for which the state has none.
+    pub fn with_default_level(self, default_level: Level) -> Self {
+        Self { default_level, ..self }
     }
 
     /// Returns whether the decision can contain records.
@@ -73,9 +81,16 @@ impl Request {
         self.needs_state() && (!reads_one_value || self.may_write() || self.query.format().is_some())
     }
 
-    /// Returns whether the request fetches a schema by ID or GUID. Within a context, its meaning never changes.
-    pub fn is_lookup_by_id(&self) -> bool {
-        matches!(self.operation, Operation::GetById(..) | Operation::GetByGuid(_)) && !self.query.flag("fetchMaxId")
+    /// Returns whether an outdated state may serve the request, if it has the result. These are the reads of a deserializer.
+    /// An ID or a version keeps its schema until it is deleted, and Klamm never changes an association.
+    pub fn accepts_stale_state(&self) -> bool {
+        use SubjectOperation::{GetVersion, LookUp};
+        match self.operation {
+            Operation::GetById(..) | Operation::GetByGuid(_) => !self.query.flag("fetchMaxId"),
+            Operation::Subject(_, GetVersion(Selector::Number(_), _) | LookUp(_))
+            | Operation::ListAssociations { .. } => true,
+            _ => false,
+        }
     }
 
     /// Returns `false` if the response is the same for every state.

@@ -20,11 +20,10 @@ use self::key_encodings::KeyEncodings;
 use self::restoration::History;
 pub use self::restoration::Restoration;
 use self::unreadable::UnreadableRecords;
-use crate::access::Unrestricted;
 use crate::content::{Content, Fingerprint};
 use crate::error::ApiError;
 use crate::record::{Key, SchemaValue};
-use crate::settings::{Config, Mode};
+use crate::settings::{Config, Mode, VALIDATE_NEW_SCHEMAS};
 use crate::source::SchemaSource;
 use crate::subject::{
     ALL_CONTEXTS, DEFAULT_CONTEXT, GLOBAL_SCOPE, context_of, is_context_scope, qualify_subject, split_subject,
@@ -122,7 +121,8 @@ impl RegistryState {
         let (Key::Config(scope), _) = Key::decode(key).ok()? else {
             return None;
         };
-        let names: Vec<_> = self.configs.get(&scope)?.other.keys().map(String::as_str).collect();
+        let names = self.configs.get(&scope)?.other.keys().map(String::as_str);
+        let names: Vec<_> = names.filter(|name| *name != VALIDATE_NEW_SCHEMAS).collect();
         (!names.is_empty()).then_some((scope, names))
     }
 
@@ -153,9 +153,7 @@ impl RegistryState {
                 .find_in_subject(&subject, id)
                 .or_else(|| self.with_guid(guid).next()),
         };
-        entry
-            .map(|entry| SchemaSource::of(self, entry, &Unrestricted))
-            .transpose()
+        entry.map(|entry| SchemaSource::of(self, entry)).transpose()
     }
 
     pub(crate) fn find_in_subject(&self, subject: &str, id: SchemaId) -> Option<Entry<'_>> {
@@ -261,7 +259,12 @@ impl RegistryState {
 
     /// Returns the live and soft-deleted versions that reference `target`.
     pub(crate) fn referrers(&self, target: Entry<'_>) -> impl Iterator<Item = Entry<'_>> {
-        let target = (Arc::from(target.subject), target.number);
+        self.referrers_of(target.subject, target.number)
+    }
+
+    /// Returns the versions that have a reference with this subject and version number.
+    pub(crate) fn referrers_of<'a>(&'a self, subject: &str, number: i32) -> impl Iterator<Item = Entry<'a>> + use<'a> {
+        let target = (Arc::from(subject), number);
         let pairs = self.references.range((target.clone(), (Arc::default(), i32::MIN))..);
         let pairs = pairs.take_while(move |(referenced, _)| *referenced == target);
         pairs.filter_map(|(_, (subject, number))| self.version(subject, *number))
