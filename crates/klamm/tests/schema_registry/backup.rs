@@ -1,9 +1,11 @@
 //! Tests the schemas in `klamm export` and `klamm import`.
 
+use klamm_client::ProducerRecord;
 use klamm_testkit::{SchemaRegistry, combined_output, run_with_input, success_output};
 use serde_json::{Value, json};
 
 use super::registry_node::RegistryNode;
+use crate::clients::keyless_record;
 use crate::process::klamm;
 
 #[test]
@@ -62,6 +64,68 @@ fn an_import_restores_the_registry_and_resumes_after_an_interruption() {
     let mut mistyped = backup;
     mistyped["schemas"]["versions"][0]["delete"] = json!(true);
     import(&target, &mistyped, "", false, "unknown field `delete`");
+}
+
+#[test]
+fn every_stored_version_is_exported() {
+    let source = RegistryNode::start("");
+    source
+        .api
+        .register("flat", "PROTOBUF", "// An order. syntax = \"proto3\"; message Order {}");
+    let target = RegistryNode::start("");
+    import(
+        &target,
+        &export(&source),
+        "--only schemas",
+        true,
+        "register version 1 of subject flat",
+    );
+    assert_eq!(export(&target)["schemas"], export(&source)["schemas"]);
+
+    // Older registries accepted an empty subject name, and the deletion of a referenced version.
+    let dangling = json!([{"name": "Gone", "subject": "gone", "version": 1}]);
+    source.produce(
+        [("valid", 2, json!([])), ("", 3, json!([])), ("dangling", 4, dangling)].map(|(subject, id, references)| {
+            let key = json!({"keytype": "SCHEMA", "subject": subject, "version": 1, "magic": 1});
+            let value =
+                json!({"subject": subject, "version": 1, "id": id, "schema": item(id), "references": references});
+            ProducerRecord {
+                key: Some(key.to_string().into()),
+                value: Some(value.to_string().into()),
+                ..keyless_record("_schemas", None, None)
+            }
+        }),
+    );
+    let backup = export(&source);
+    assert_eq!(backup["schemas"]["versions"].as_array().unwrap().len(), 4);
+    import(
+        &target,
+        &backup,
+        "--only schemas",
+        false,
+        "FAILED   register version 1 of subject dangling",
+    );
+    assert_eq!(target.api.get("/subjects").1, json!(["flat", "valid"]));
+    assert_eq!(target.api.register("new", "AVRO", &item(9)), 5);
+}
+
+#[test]
+fn the_configured_level_applies_until_one_is_stored_and_is_exported() {
+    let node = RegistryNode::start("klamm.schema.registry.compatibility.level=full");
+    let api = &node.api;
+    api.register("s", "AVRO", r#""int""#);
+    let widen = || api.post("/subjects/s/versions", &json!({"schema": "\"long\""})).0;
+    assert_eq!(widen(), 409);
+    let exported = export(&node)["schemas"]["configs"][""].take();
+    for config in [
+        api.get("/config").1,
+        api.get("/config/s?defaultToGlobal=true").1,
+        exported,
+    ] {
+        assert_eq!(config["compatibilityLevel"], "FULL");
+    }
+    assert_eq!(api.put("/config", &json!({"compatibility": "BACKWARD"})).0, 200);
+    assert_eq!(widen(), 200);
 }
 
 #[test]

@@ -66,6 +66,13 @@ impl<'a> SchemaImport<'a> {
         for entry in &self.plan.skipped {
             journal.skipped(Schemas, entry, HAS_OTHER_VALUE)?;
         }
+        for (value, reason) in &self.plan.rejected {
+            journal.failed(
+                Schemas,
+                &format!("register {} with ID {}", describe(value), value.id),
+                reason,
+            )?;
+        }
         self.reserve_ids(journal).await?;
         let mut remaining = self.plan.versions.len();
         let imported = self.import_versions(&mut remaining, journal).await;
@@ -115,6 +122,13 @@ impl<'a> SchemaImport<'a> {
         }
         let ids: Vec<ReservedId> = highest
             .into_values()
+            .chain(
+                self.plan
+                    .rejected
+                    .iter()
+                    .map(|(value, _)| *value)
+                    .filter(|value| value.id >= 0),
+            )
             .map(reservation_of)
             .chain(deleted.iter().rev().cloned())
             .collect();

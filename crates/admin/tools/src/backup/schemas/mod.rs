@@ -34,12 +34,18 @@ pub(super) async fn export(
     }
     let registry = locator.connect(discovery).await?;
     backup.schemas = registry.read(&Snapshot::default()).await?;
-    if let Err(reason) = backup
-        .schemas
-        .validate()
-        .and_then(|()| backup.schemas.in_import_order(&Snapshot::default()).map(drop))
-    {
-        bail!("the registry's contents are inconsistent or partly hidden: {reason}");
+    if let Err(reason) = backup.schemas.validate() {
+        bail!("the registry's contents are inconsistent: {reason}");
+    }
+    for (value, reason) in backup.schemas.in_import_order(&Snapshot::default()).rejected {
+        let version = snapshot::describe(value);
+        // Another registry omits the subjects that the user may not read, so the reference may exist.
+        if !registry.is_klamm && !value.references.is_empty() {
+            bail!("the registry's contents are inconsistent or partly hidden: for {version}, {reason}");
+        }
+        backup.not_exported.push(format!(
+            "an importable form of {version}, because {reason}; correct its entry"
+        ));
     }
     backup
         .not_exported

@@ -17,6 +17,8 @@ pub(super) struct Plan<'a> {
     pub(super) subjects: BTreeMap<&'a str, Option<Mode>>,
     /// The changes to versions, each after those to the versions that it references.
     pub(super) versions: Vec<(VersionChange, &'a SchemaValue)>,
+    /// The versions that cannot be registered, each with the reason. Their IDs are reserved.
+    pub(super) rejected: Vec<(&'a SchemaValue, String)>,
     pub(super) configs: Vec<(&'a str, Config)>,
     pub(super) modes: Vec<(&'a str, Mode)>,
     /// The entries that have another value in the target.
@@ -69,7 +71,11 @@ impl<'a> Plan<'a> {
             .iter()
             .map(|value| ((&value.subject, value.version), value))
             .collect();
-        for value in file.in_import_order(target)? {
+        let order = file.in_import_order(target);
+        self.rejected = order.rejected;
+        self.rejected
+            .retain(|(value, _)| existing.get(&(&value.subject, value.version)) != Some(value));
+        for value in order.accepted {
             let mode = target.modes.get(&value.subject).copied();
             let is_importing = mode == Some(Mode::Import);
             let planned = self.versions.len();
@@ -148,7 +154,8 @@ fn compare_ids(file: &Snapshot, target: &Snapshot) -> Result<Vec<ReservedId>, St
     let mut compared = BTreeSet::new();
     // The first version to be imported decides, because the others may differ from it in layout.
     for value in file
-        .in_import_order(target)?
+        .in_import_order(target)
+        .accepted
         .into_iter()
         .filter(|value| compared.insert(id_of(value)))
     {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_registry::{Config, Mode, ReservedId, SchemaValue, qualify_subject, split_subject};
+use klamm_schema::SchemaType;
 use serde::de::{Error, IgnoredAny};
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -21,6 +22,14 @@ pub(in crate::backup) struct Snapshot {
     /// The IDs without a version, which old records may still contain.
     #[serde(deserialize_with = "without_unknown_fields")]
     pub(super) reserved_ids: Vec<ReservedId>,
+}
+
+#[derive(Default)]
+pub(super) struct ImportOrder<'a> {
+    /// The versions to register, each after those that it references.
+    pub(super) accepted: Vec<&'a SchemaValue>,
+    /// The versions that cannot be registered, each with the reason. Other registries can have stored them.
+    pub(super) rejected: Vec<(&'a SchemaValue, String)>,
 }
 
 /// A context and an ID.
@@ -46,16 +55,6 @@ impl Snapshot {
         }
         let by_id = self.by_id();
         for value in &self.versions {
-            if value.version < 1
-                || value.id < 0
-                || split_subject(&value.subject).1.is_empty()
-                || value.schema.trim().is_empty()
-            {
-                return Err(format!(
-                    "{} needs a subject name, a schema, and a positive version and ID",
-                    describe(value)
-                ));
-            }
             if let Some(other) = by_id.get(&id_of(value)).filter(|other| !is_same_schema(value, other)) {
                 return Err(format!(
                     "{} and {} are different schemas with ID {}",
@@ -98,17 +97,26 @@ impl Snapshot {
         self.versions.iter().map(|value| (id_of(value), value)).collect()
     }
 
-    /// Returns the versions, each after those that it references. Fails if neither they nor `target` resolve a reference.
-    pub(super) fn in_import_order(&self, target: &Self) -> Result<Vec<&SchemaValue>, String> {
+    /// Orders the versions for an import into `target`, and separates those that no registry would accept.
+    pub(super) fn in_import_order(&self, target: &Self) -> ImportOrder<'_> {
         // Old registries stored -1, for the latest version, in references.
         let names = |value: &SchemaValue| [value.version, -1].map(|version| (value.subject.clone(), version));
         let mut pending: BTreeSet<_> = self.versions.iter().flat_map(names).collect();
         let existing: BTreeSet<_> = target.versions.iter().flat_map(names).collect();
         let mut waiting: BTreeMap<_, Vec<&SchemaValue>> = BTreeMap::new();
         let mut imported = BTreeSet::new();
-        let mut ordered = Vec::new();
+        let mut order = ImportOrder::default();
         let mut stack: Vec<_> = self.versions.iter().rev().collect();
         while let Some(value) = stack.pop() {
+            // A Protobuf file with only comments is stored as an empty text.
+            let lacks_schema = value.schema.trim().is_empty() && value.schema_type != SchemaType::Protobuf;
+            if lacks_schema || value.version < 1 || value.id < 0 || split_subject(&value.subject).1.is_empty() {
+                order.rejected.push((
+                    value,
+                    "it needs a subject name, a schema, and a positive version and ID".to_owned(),
+                ));
+                continue;
+            }
             let (context, _) = id_of(value);
             let mut needed = value.references.iter().map(|reference| {
                 (
@@ -122,18 +130,20 @@ impl Snapshot {
                 waiting.entry(missing).or_default().push(value);
                 continue;
             }
-            ordered.push(value);
+            order.accepted.push(value);
             for name in names(value) {
                 stack.extend(waiting.remove(&name).into_iter().flatten().rev());
                 imported.extend(pending.take(&name));
             }
         }
-        match waiting.keys().min_by_key(|name| pending.contains(*name)) {
-            Some((subject, version)) => Err(format!(
-                "the referenced version {version} of subject {subject} is missing or part of a cycle"
-            )),
-            None => Ok(ordered),
+        for ((subject, version), values) in waiting {
+            let reason =
+                format!("the referenced version {version} of subject {subject} is missing or cannot be imported");
+            order
+                .rejected
+                .extend(values.into_iter().map(|value| (value, reason.clone())));
         }
+        order
     }
 }
 
