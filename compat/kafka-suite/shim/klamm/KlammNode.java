@@ -113,6 +113,8 @@ public final class KlammNode {
             if (NodeMetrics.isEnabled(lane))
                 settings.properties.put("klamm.metrics.listeners", "127.0.0.1:" + metricsPort());
             String name = "nodes/" + STARTS.incrementAndGet() + "-node" + config.nodeId();
+            if (lane.testClass.endsWith(".ConsumerProtocolMigrationTest"))
+                settings.properties.put("klamm.group.heartbeats.per.second", "0");
             Path file = Path.of(name + ".properties");
             log = Path.of(name + ".log");
             lane.files.addAll(List.of(file, log));

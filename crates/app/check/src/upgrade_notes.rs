@@ -160,7 +160,7 @@ const NOTES: &[Note] = &[
             has_consumer_protocol(settings) && uses_default(config, "group.consumer.assignment.interval.ms")
         },
         is_obstacle: false,
-        problem: "Since Kafka 4.3, the coordinator computes a group's assignment at most once per second (KIP-1263).",
+        problem: "Since Kafka 4.3, the coordinator can delay a group's assignment by up to a second (KIP-1263).",
         remedy: "To assign immediately, set group.consumer.assignment.interval.ms=0.",
     },
     Note {

@@ -22,6 +22,8 @@ pub struct GroupCoordinatorConfig {
     pub group_size_max: usize,
     /// How long a new member of a classic group may wait for the join phase to complete. Not configurable, as in Kafka.
     pub new_member_join_timeout_ms: i32,
+    /// `klamm.group.heartbeats.per.second`
+    pub heartbeats_per_second: usize,
     /// `group.consumer.max.size`
     pub consumer_group_size_max: usize,
     /// The supported assignors listed in `group.consumer.assignors`. The first is the default for groups whose members
@@ -56,6 +58,7 @@ impl GroupCoordinatorConfig {
             session_timeout_ms_max: node.get(keys::GROUP_MAX_SESSION_TIMEOUT_MS),
             group_size_max: count(node.get(keys::GROUP_MAX_SIZE)),
             new_member_join_timeout_ms: NEW_MEMBER_JOIN_TIMEOUT_MS,
+            heartbeats_per_second: count(node.get(keys::KLAMM_GROUP_HEARTBEATS_PER_SECOND)),
             consumer_group_size_max: count(node.get(keys::GROUP_CONSUMER_MAX_SIZE)),
             consumer_assignors: consumer_assignors(&node.get(keys::GROUP_CONSUMER_ASSIGNORS)),
             consumer_migration_policy: MigrationPolicy::from_name(&node.get(keys::GROUP_CONSUMER_MIGRATION_POLICY)),

@@ -14,7 +14,7 @@ use klamm_types::{ErrorCode, Offset, ProducerId, Timestamp};
 use crate::decision::{DecisionContext, Effects};
 use crate::group::classic::ClassicGroups;
 use crate::group::consumer::{self, ConsumerGroups};
-use crate::group::modern::{ModernGroup, ModernGroups};
+use crate::group::modern::{BrokerMembers, MemberCount, ModernGroup, ModernGroups};
 use crate::group::share::{self, ShareGroups};
 use crate::group::streams::StreamsGroups;
 use crate::group::{Group, delete_groups, list_groups};
@@ -75,6 +75,13 @@ impl GroupCoordinator {
         }
     }
 
+    /// Makes the coordinator share its heartbeat budget with the other coordinators that count into `members`.
+    #[must_use]
+    pub fn with_broker_members(mut self, members: BrokerMembers) -> Self {
+        self.modern.members = MemberCount::new(members);
+        self
+    }
+
     /// Applies a record of a transactional batch.
     pub fn replay_transactional(&mut self, offset: Offset, producer: ProducerId, record: &GroupRecord) {
         let change = self.store.replay_transactional(offset, producer, record);
@@ -90,6 +97,7 @@ impl GroupCoordinator {
     pub fn is_expensive(&self, now: Timestamp, request: &GroupRequest) -> bool {
         let workload = Workload {
             now,
+            config: &self.config,
             store: &self.store,
             classic: &self.soft.classic,
             modern: &self.modern,
@@ -99,7 +107,7 @@ impl GroupCoordinator {
 
     /// Computes the gauges. The cost is proportional to the number of groups and topics, not members.
     pub fn gauges(&self) -> GroupGauges {
-        GroupGauges::count(&self.store, &self.soft.classic, &self.soft.streams)
+        GroupGauges::count(&self.store, &self.soft.classic, &self.soft.streams, &self.timers)
     }
 
     /// Splits the coordinator into a decision context and the soft state, so that both can be borrowed together.
@@ -373,6 +381,7 @@ impl Machine for GroupCoordinator {
         }
         let mut effects = Effects::default();
         let response = self.decide_call(now, &request.context, request.call, &mut effects);
+        self.modern.members.set(self.timers.session_count());
         self.store.reserve(effects.records.len());
         let responses = effects.sends.into_iter().map(GroupSend::Response);
         let changes = effects.state_changes.into_iter().map(GroupSend::ShareState);

@@ -26,6 +26,7 @@ pub use config::GroupCoordinatorConfig;
 pub use coordinator::GroupCoordinator;
 pub use event::{GroupEvent, GroupEventKind, Logger, Severity};
 pub use gauges::GroupGauges;
+pub use group::modern::BrokerMembers;
 pub use group::regex::{NameRegex, RegexError};
 pub use group::{
     ClassicJoin, ClassicLeave, ClassicRebalance, ConsumerChange, ConsumerJoin, ConsumerLeave, FenceReason, GroupFilter,

@@ -40,6 +40,8 @@ pub struct RequestContext {
     pub client_id: String,
     /// The client's address in Java's format: `/127.0.0.1`.
     pub client_host: Arc<str>,
+    /// The client's port, which changes when the client reconnects.
+    pub client_port: u16,
     /// Identifies the request if it is parked.
     pub token: Token,
     /// Fresh random bytes for generating a new member's ID.

@@ -8,6 +8,8 @@ use std::sync::Arc;
 
 use klamm_types::Timestamp;
 
+use crate::group::modern::MemberSession;
+
 /// Identifies a timer. Each key has at most one deadline. Timers with equal deadlines expire in the order of their keys.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum TimerKey {
@@ -77,6 +79,7 @@ pub(crate) struct Timers {
     timers: BTreeMap<TimerKey, Timer>,
     queue: BTreeSet<(Timestamp, TimerKey)>,
     is_restoring: bool,
+    session_count: usize,
 }
 
 #[derive(Debug)]
@@ -85,6 +88,19 @@ struct Timer {
     epoch: i32,
     /// The time of the timer's queue entry, which is never later than `at`.
     queued_at: Timestamp,
+    /// The state that ends with a member's session. Other timers do not use it.
+    session: MemberSession,
+}
+
+impl TimerKey {
+    fn is_modern_session(&self) -> bool {
+        match self {
+            Self::ConsumerMember { timeout, .. }
+            | Self::ShareMember { timeout, .. }
+            | Self::StreamsMember { timeout, .. } => *timeout == MemberTimeout::Session,
+            _ => false,
+        }
+    }
 }
 
 impl Timers {
@@ -104,8 +120,23 @@ impl Timers {
             return;
         }
         self.queue.insert((at, key.clone()));
-        let queued_at = at;
-        self.timers.insert(key, Timer { at, epoch, queued_at });
+        self.session_count += usize::from(key.is_modern_session());
+        let timer = Timer {
+            at,
+            epoch,
+            queued_at: at,
+            session: MemberSession::default(),
+        };
+        self.timers.insert(key, timer);
+    }
+
+    /// Returns the number of member sessions in consumer, share and streams groups.
+    pub(crate) fn session_count(&self) -> usize {
+        self.session_count
+    }
+
+    pub(crate) fn session_mut(&mut self, key: &TimerKey) -> Option<&mut MemberSession> {
+        self.timers.get_mut(key).map(|timer| &mut timer.session)
     }
 
     /// Sets whether timers are being restored after a rollback. During a restore, [`Timers::schedule`] does not postpone an
@@ -116,6 +147,7 @@ impl Timers {
 
     pub(crate) fn cancel(&mut self, key: &TimerKey) {
         if let Some((key, timer)) = self.timers.remove_entry(key) {
+            self.session_count -= usize::from(key.is_modern_session());
             self.queue.remove(&(timer.queued_at, key));
         }
     }
@@ -141,6 +173,7 @@ impl Timers {
             }
             let epoch = timer.epoch;
             self.timers.remove(&key);
+            self.session_count -= usize::from(key.is_modern_session());
             return Some(ExpiredTimer { key, epoch });
         }
         None

@@ -4,15 +4,16 @@
 use klamm_protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
 use klamm_types::Timestamp;
 
-use crate::GroupCall;
 use crate::group::Group;
 use crate::group::classic::ClassicGroups;
 use crate::group::modern::{ModernGroup, ModernGroups};
 use crate::store::GroupStore;
+use crate::{GroupCall, GroupCoordinatorConfig};
 
 /// Estimates the cost of a request from sizes and epochs alone. If the cost is uncertain, the request counts as expensive.
 pub(crate) struct Workload<'a> {
     pub(crate) now: Timestamp,
+    pub(crate) config: &'a GroupCoordinatorConfig,
     pub(crate) store: &'a GroupStore,
     pub(crate) classic: &'a ClassicGroups,
     pub(crate) modern: &'a ModernGroups,
@@ -72,13 +73,19 @@ impl Workload<'_> {
 
     /// Returns whether the request may trigger a new target assignment for a large group.
     fn may_assign_large_group(&self, group_id: &str, is_change: bool) -> bool {
-        let epochs = match self.store.get(group_id) {
-            Some(Group::Consumer(group)) if group.member_count() >= LARGE_COUNT => group.epochs(),
-            Some(Group::Share(group)) if group.member_count() >= LARGE_COUNT => group.epochs(),
-            Some(Group::Streams(group)) if group.member_count() >= LARGE_COUNT => group.epochs(),
-            _ => return false,
-        };
-        self.modern.may_compute_target(group_id, epochs, is_change, self.now)
+        match self.store.get(group_id) {
+            Some(Group::Consumer(group)) => self.may_assign_if_large(group_id, &**group, is_change),
+            Some(Group::Share(group)) => self.may_assign_if_large(group_id, &**group, is_change),
+            Some(Group::Streams(group)) => self.may_assign_if_large(group_id, &**group, is_change),
+            Some(Group::Classic(_)) | None => false,
+        }
+    }
+
+    fn may_assign_if_large(&self, id: &str, group: &impl ModernGroup, is_change: bool) -> bool {
+        group.member_count() >= LARGE_COUNT
+            && self
+                .modern
+                .may_compute_target(id, group, is_change, self.config, self.now)
     }
 
     fn has_many_offsets(&self, group_id: &str) -> bool {

@@ -192,7 +192,11 @@ fn group_configs_apply_from_the_next_heartbeat() {
         topic(&node, "t").await;
         await_coordinator(&node, "g").await;
         let first = heartbeat(&node, "a", 0).await;
-        assert_eq!((first.member_epoch, first.heartbeat_interval_ms), (2, 5000));
+        assert_eq!((first.member_epoch, first.heartbeat_interval_ms), (2, 100));
+        let broker = 4;
+        let budget = keys::KLAMM_GROUP_HEARTBEATS_PER_SECOND.name();
+        assert_eq!(set(&node, broker, "", budget, "0").await, ErrorCode::NONE);
+        assert_eq!(heartbeat(&node, "a", 2).await.heartbeat_interval_ms, 5000);
         let group = 32;
         assert_eq!(
             set(&node, group, "g", "consumer.heartbeat.interval.ms", "7000").await,
@@ -204,10 +208,9 @@ fn group_configs_apply_from_the_next_heartbeat() {
             ErrorCode::INVALID_CONFIG,
             "less than group.consumer.min.heartbeat.interval.ms"
         );
-        // By default, the next assignment is computed a second after the previous one. A cluster-wide config overrides the
-        // interval.
+        // At Kafka's pace, the next assignment is computed a second after the previous one. A cluster-wide config overrides
+        // the interval.
         assert_eq!(heartbeat(&node, "b", 0).await.member_epoch, 2);
-        let broker = 4;
         let name = keys::GROUP_CONSUMER_ASSIGNMENT_INTERVAL_MS.name();
         assert_eq!(set(&node, broker, "", name, "0").await, ErrorCode::NONE);
         assert_eq!(heartbeat(&node, "c", 0).await.member_epoch, 4);

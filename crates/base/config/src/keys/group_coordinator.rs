@@ -18,6 +18,10 @@ keys! {
     /// Maximum size of a write buffer that the group coordinator keeps for reuse.
     GROUP_COORDINATOR_CACHED_BUFFER_MAX_BYTES: i32 =
         medium("group.coordinator.cached.buffer.max.bytes", "1048588").at_least(524_288).cluster_wide();
+    /// Heartbeat rate per broker up to which consumer, share and streams groups get shorter intervals, so that they rebalance
+    /// sooner. Intervals that are set explicitly always apply; 0 selects Apache Kafka's fixed intervals.
+    KLAMM_GROUP_HEARTBEATS_PER_SECOND: i32 =
+        low("klamm.group.heartbeats.per.second", "8000").at_least(0).cluster_wide().internal();
     /// Time to wait for more members before the first rebalance of a new classic group.
     GROUP_INITIAL_REBALANCE_DELAY_MS: i32 = medium("group.initial.rebalance.delay.ms", "3000");
     /// Minimum session timeout that a member of a classic group may request.
@@ -32,7 +36,7 @@ keys! {
     GROUP_CONSUMER_MIN_SESSION_TIMEOUT_MS: i32 = medium("group.consumer.min.session.timeout.ms", "45000").at_least(1);
     /// Maximum session timeout that can be configured for a consumer group.
     GROUP_CONSUMER_MAX_SESSION_TIMEOUT_MS: i32 = medium("group.consumer.max.session.timeout.ms", "60000").at_least(1);
-    /// Heartbeat interval sent to members of consumer groups.
+    /// Heartbeat interval sent to members of consumer groups. Unless it is set, the coordinator may send a shorter one.
     GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS: i32 = medium("group.consumer.heartbeat.interval.ms", "5000").at_least(1);
     /// Minimum heartbeat interval that can be configured for a consumer group.
     GROUP_CONSUMER_MIN_HEARTBEAT_INTERVAL_MS: i32 =
@@ -68,7 +72,7 @@ keys! {
     GROUP_STREAMS_MIN_SESSION_TIMEOUT_MS: i32 = medium("group.streams.min.session.timeout.ms", "45000").at_least(1);
     /// Maximum session timeout that can be configured for a streams group.
     GROUP_STREAMS_MAX_SESSION_TIMEOUT_MS: i32 = medium("group.streams.max.session.timeout.ms", "60000").at_least(1);
-    /// Heartbeat interval sent to members of streams groups.
+    /// Heartbeat interval sent to members of streams groups. Unless it is set, the coordinator may send a shorter one.
     GROUP_STREAMS_HEARTBEAT_INTERVAL_MS: i32 = medium("group.streams.heartbeat.interval.ms", "5000").at_least(1);
     /// Minimum heartbeat interval that can be configured for a streams group.
     GROUP_STREAMS_MIN_HEARTBEAT_INTERVAL_MS: i32 =

@@ -9,7 +9,7 @@ keys! {
     GROUP_SHARE_MIN_SESSION_TIMEOUT_MS: i32 = medium("group.share.min.session.timeout.ms", "45000").at_least(1);
     /// Maximum session timeout that can be configured for a share group.
     GROUP_SHARE_MAX_SESSION_TIMEOUT_MS: i32 = medium("group.share.max.session.timeout.ms", "60000").at_least(1);
-    /// Heartbeat interval sent to members of share groups.
+    /// Heartbeat interval sent to members of share groups. Unless it is set, the coordinator may send a shorter one.
     GROUP_SHARE_HEARTBEAT_INTERVAL_MS: i32 = medium("group.share.heartbeat.interval.ms", "5000").at_least(1);
     /// Minimum heartbeat interval that can be configured for a share group.
     GROUP_SHARE_MIN_HEARTBEAT_INTERVAL_MS: i32 = medium("group.share.min.heartbeat.interval.ms", "5000").at_least(1);

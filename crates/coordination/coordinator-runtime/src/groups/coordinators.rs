@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use klamm_config::{NodeConfig, keys};
 use klamm_coordinator::{
-    GroupCall, GroupCoordinator, GroupCoordinatorConfig, GroupEvent, GroupRecord, GroupRequest, GroupResponse,
-    GroupSend, Logger, MetadataChange, RequestContext, Severity, ShareStateChange, Token,
+    BrokerMembers, GroupCall, GroupCoordinator, GroupCoordinatorConfig, GroupEvent, GroupRecord, GroupRequest,
+    GroupResponse, GroupSend, Logger, MetadataChange, RequestContext, Severity, ShareStateChange, Token,
 };
 use klamm_io::{Io, ThreadHandle};
 use klamm_lifecycle::BrokerSession;
@@ -58,8 +58,9 @@ impl GroupCoordinators {
             load_bytes_max: u32::try_from(config.get(keys::OFFSETS_LOAD_BUFFER_SIZE)).unwrap_or(u32::MAX),
         };
         let machine = GroupCoordinatorConfig::new(config.clone());
+        let members = BrokerMembers::default();
         let groups = Self::start(io, shards, outbox.clone(), move || {
-            GroupCoordinator::new(machine.clone())
+            GroupCoordinator::new(machine.clone()).with_broker_members(members.clone())
         });
         (groups, outbox)
     }

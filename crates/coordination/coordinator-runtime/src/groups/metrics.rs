@@ -11,6 +11,7 @@ use crate::shard::MetricValue;
 pub(crate) fn metric_values(gauges: &GroupGauges) -> Vec<MetricValue> {
     let totals = [
         (&OFFSETS, gauges.offsets),
+        (&SESSIONS, gauges.sessions),
         (&DESCRIPTION_BYTES, gauges.description_bytes),
     ];
     let mut values = Vec::from(totals.map(|(metric, count)| MetricValue {
@@ -44,6 +45,12 @@ const TYPES: [(&str, &Metric); 4] = [
     ("share", &SHARE_GROUPS),
     ("streams", &STREAMS_GROUPS),
 ];
+
+static SESSIONS: Metric = Metric {
+    name: "klamm_group_member_sessions",
+    mbean: None,
+    help: "Members of consumer, share and streams groups that share this broker's heartbeat budget",
+};
 
 static DESCRIPTION_BYTES: Metric = Metric {
     name: "klamm_streams_topology_description_bytes",

@@ -1,5 +1,6 @@
 //! Scenario tests and randomized tests of consumer groups (KIP-848), share groups (KIP-932) and streams groups (KIP-1071).
 
+mod intervals;
 mod kafka_logs;
 mod leftovers;
 mod lifecycle;
@@ -11,6 +12,7 @@ mod prefixes;
 mod random;
 mod random_shares;
 mod random_streams;
+mod rebalance_times;
 mod regexes;
 mod render;
 mod render_shares;

@@ -26,8 +26,8 @@ use std::sync::Arc;
 use klamm_builders::metadata_records;
 use klamm_config::{NodeConfig, Properties};
 use klamm_coordinator::{
-    DescribableTopics, GroupCall, GroupCoordinator, GroupCoordinatorConfig, GroupRecord, GroupRequest, GroupResponse,
-    GroupSend, MetadataChange, RequestContext, ShareStateChange, ShareStateOutcome, Token,
+    BrokerMembers, DescribableTopics, GroupCall, GroupCoordinator, GroupCoordinatorConfig, GroupRecord, GroupRequest,
+    GroupResponse, GroupSend, MetadataChange, RequestContext, ShareStateChange, ShareStateOutcome, Token,
 };
 use klamm_machine::Machine;
 use klamm_metadata::{MetadataDelta, MetadataImage};
@@ -41,6 +41,8 @@ pub(crate) struct Script {
     pub(crate) coordinator: GroupCoordinator,
     pub(crate) now: Timestamp,
     pub(crate) next_offset: Offset,
+    /// The port from which the next requests come.
+    pub(crate) client_port: u16,
     /// The records by offset, with `None` for a lost record.
     log: Vec<Option<GroupRecord>>,
     image: Arc<MetadataImage>,
@@ -82,10 +84,17 @@ pub(crate) fn check_with(properties: &str, scenario: &str) {
 }
 
 impl Script {
+    /// Creates a coordinator with [`FIXED_INTERVALS`].
     pub(crate) fn new(properties: &str) -> Self {
+        Self::adaptive(&format!("{FIXED_INTERVALS} {properties}"), BrokerMembers::default())
+    }
+
+    /// Creates a coordinator with the default, adaptive intervals, on a broker that has `members`.
+    pub(crate) fn adaptive(properties: &str, members: BrokerMembers) -> Self {
         let config = config(properties);
         let mut script = Self {
-            coordinator: GroupCoordinator::new(config.clone()),
+            coordinator: GroupCoordinator::new(config.clone()).with_broker_members(members),
+            client_port: 0,
             now: Timestamp(1_000_000),
             next_offset: Offset(0),
             log: Vec::new(),
@@ -165,6 +174,7 @@ impl Script {
             api_version,
             client_id: client.to_owned(),
             client_host: "/127.0.0.1".into(),
+            client_port: self.client_port,
             token: Token(self.requests),
             random: u128::from(self.requests).to_be_bytes(),
             describable: DescribableTopics::new(|topic| !topic.starts_with("hidden")),
@@ -306,7 +316,7 @@ impl Script {
 
     /// Replaces all broker settings with those in `text`, such as `group.consumer.assignment.interval.ms=0`.
     fn configure_broker(&mut self, text: &str) -> Vec<String> {
-        self.config = config(text);
+        self.config = config(&format!("{FIXED_INTERVALS} {text}"));
         self.publish(&[], vec![], vec![])
     }
 
@@ -365,10 +375,6 @@ fn config(properties: &str) -> GroupCoordinatorConfig {
         ("listeners", "PLAINTEXT://:9092,CONTROLLER://:9093"),
         ("controller.listener.names", "CONTROLLER"),
         ("controller.quorum.voters", "1@localhost:9093"),
-        // Disable the assignment delays. The scenarios that test the delays override these settings.
-        ("group.consumer.assignment.interval.ms", "0"),
-        ("group.share.assignment.interval.ms", "0"),
-        ("group.streams.assignment.interval.ms", "0"),
         ("group.streams.initial.rebalance.delay.ms", "0"),
     ]);
     settings.extend(parse::pairs(properties));
@@ -376,3 +382,7 @@ fn config(properties: &str) -> GroupCoordinatorConfig {
     let properties = Properties::parse(lines.concat().as_bytes()).unwrap();
     GroupCoordinatorConfig::new(Arc::new(NodeConfig::from_properties(&properties, &[]).unwrap()))
 }
+
+/// Selects Kafka's intervals and disables the assignment delays. The scenarios that test the delays override these settings.
+const FIXED_INTERVALS: &str = "klamm.group.heartbeats.per.second=0 group.consumer.assignment.interval.ms=0 \
+    group.share.assignment.interval.ms=0 group.streams.assignment.interval.ms=0";

@@ -163,6 +163,7 @@ impl Group<'_> {
             api_version: incoming.version,
             client_id: String::from_utf8_lossy(incoming.client_id.unwrap_or_default()).into_owned(),
             client_host: incoming.client.host.clone(),
+            client_port: incoming.client.peer.port(),
             random,
             describable,
             precondition: self.precondition(&call),

@@ -1,7 +1,7 @@
 //! Subscriptions by regular expression.
 //!
 //! A group stores the topics that each of its expressions matched. The expressions are resolved again when one is added, when
-//! topics are created, and periodically, but at most once every ten seconds. Resolution runs in a separate tick rather than in
+//! topics are created, and periodically, at a limited rate. Resolution runs in a separate tick rather than in
 //! the heartbeat that triggers it, because there may be many topics. An unresolved expression matches no topics.
 //!
 //! As in Kafka's TopicRegexResolver, expressions match only the topics that the triggering member is authorized to describe.
@@ -72,14 +72,16 @@ impl Decider<'_> {
         Ok(update)
     }
 
-    fn must_resolve(&self, is_new: bool, old: Option<&Arc<str>>, new: Option<&Arc<str>>) -> bool {
+    fn must_resolve(&mut self, is_new: bool, old: Option<&Arc<str>>, new: Option<&Arc<str>>) -> bool {
+        let subscriptions = self.group.subscriptions();
+        let comparisons = self.decision.image.topics.by_name.len() * subscriptions.regexes().len();
+        let interval_ms_min = i64::from(self.intervals().regex_resolution_ms(comparisons));
         let last = self.group.resolved_regexes().next().map(|(_, resolved)| resolved);
         // A negative age means that the clock was set back. In that case the last resolution does not count as recent.
         let age_ms = last.map(|last| self.decision.now.0.saturating_sub(last.timestamp));
-        if age_ms.is_some_and(|age_ms| (0..=REFRESH_INTERVAL_MS_MIN).contains(&age_ms)) {
+        if age_ms.is_some_and(|age_ms| (0..=interval_ms_min).contains(&age_ms)) {
             return false;
         }
-        let subscriptions = self.group.subscriptions();
         let mut expressions = subscriptions.regexes().len();
         if old != new {
             expressions -= usize::from(old.is_some_and(|old| subscriptions.regex_subscribers(old) == 1));
@@ -144,6 +146,3 @@ fn check_regex(regex: &str) -> Result<(), Rejection> {
         Rejection::new(ErrorCode::INVALID_REGULAR_EXPRESSION, message)
     })
 }
-
-/// The minimum interval between two resolutions of a group's regular expressions.
-const REFRESH_INTERVAL_MS_MIN: i64 = 10_000;

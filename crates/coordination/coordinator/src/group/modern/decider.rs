@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::{GroupSettings, ModernEvent, ModernGroup, RecordBuilder, Rejection, Subscriptions};
+use super::{GroupSettings, Intervals, ModernEvent, ModernGroup, RecordBuilder, Rejection, Subscriptions};
 use crate::decision::DecisionContext;
 use crate::{GroupEvent, GroupEventKind, GroupRecord};
 
@@ -78,6 +78,12 @@ impl<G: ModernGroup> Decider<'_, G> {
         modern.settings(id, has_members, &G::SETTING_KEYS, config, image)
     }
 
+    pub(crate) fn intervals(&mut self) -> Intervals {
+        let settings = self.settings();
+        let members = self.group.member_count();
+        self.decision.modern.intervals(settings, members, self.decision.config)
+    }
+
     /// Computes the metadata hash of `topics`, which must be sorted and without duplicates.
     pub(crate) fn hash_topics<'t>(&mut self, topics: impl IntoIterator<Item = &'t Arc<str>>) -> i64 {
         self.decision.modern.hashes.group_hash(topics, self.decision.image)
@@ -131,7 +137,7 @@ impl<G: ModernGroup> Decider<'_, G> {
         let epochs = *self.group.epochs();
         if epochs.assignment_epoch >= group_epoch {
             TargetStatus::UpToDate
-        } else if epochs.may_assign(self.decision.now, self.settings().assignment_interval_ms) {
+        } else if epochs.may_assign(self.decision.now, self.intervals().assignment_ms()) {
             TargetStatus::Due
         } else {
             TargetStatus::Delayed

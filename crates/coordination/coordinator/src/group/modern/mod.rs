@@ -4,16 +4,20 @@
 //! 1. identify the member and validate its epoch (`heartbeat`),
 //! 2. bump the group epoch if a member or the metadata hash of the topics changed (`decider`),
 //! 3. compute a target assignment if one is due (`decider`, and the type's assignor),
-//! 4. reconcile the member, by the type's own rules, and restart its timeouts (`fencing`).
+//! 4. reconcile the member, by the type's own rules, and restart its timeouts (`fencing`),
+//! 5. renew its session and choose its next heartbeat interval (`session`, `intervals`).
 
+mod broker_members;
 mod decider;
 mod event;
 mod fencing;
 mod group_type;
 mod heartbeat;
+mod intervals;
 mod member;
 mod metadata_hash;
 mod offset_check;
+mod session;
 mod settings;
 mod soft_state;
 mod subscription;
@@ -23,13 +27,17 @@ use std::sync::Arc;
 
 use klamm_types::{ErrorCode, Timestamp};
 
+pub use broker_members::BrokerMembers;
+pub(crate) use broker_members::MemberCount;
 pub(crate) use decider::{Decider, MemberTarget, TargetStatus};
 pub use event::{FenceReason, ModernEvent};
 pub(crate) use group_type::{GroupMember, MemberProgress, ModernGroup, RecordBuilder, StaticMembership};
 pub(crate) use heartbeat::{HeartbeatIds, unknown_group, wrong_group_type};
+pub(crate) use intervals::{HeartbeatPace, IntervalRange, Intervals};
 pub(crate) use member::{LEAVE_GROUP_MEMBER_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH, Member};
 pub(crate) use metadata_hash::TopicHashes;
 pub(crate) use offset_check::{CommitSender, check_commit_epoch, check_offset_fetch, stale_epoch_error};
+pub(crate) use session::{MemberSession, adaptive_session, has_reconnected, renew_session};
 pub use settings::group_config;
 pub(crate) use settings::{GroupSettings, SettingKeys};
 pub(crate) use soft_state::ModernGroups;

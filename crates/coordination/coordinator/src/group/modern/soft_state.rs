@@ -6,13 +6,14 @@ use std::sync::Arc;
 use klamm_metadata::MetadataImage;
 use klamm_types::Timestamp;
 
-use super::{GroupEpochs, GroupSettings, SettingKeys, TopicHashes};
+use super::{GroupSettings, Intervals, MemberCount, ModernGroup, SettingKeys, TopicHashes};
 use crate::GroupCoordinatorConfig;
 
 /// The cached topic hashes and per-group values of all consumer, share and streams groups.
 #[derive(Debug, Default)]
 pub(crate) struct ModernGroups {
     pub(crate) hashes: TopicHashes,
+    pub(crate) members: MemberCount,
     groups: BTreeMap<Arc<str>, GroupSoftState>,
 }
 
@@ -61,6 +62,21 @@ impl ModernGroups {
         }
     }
 
+    /// Returns the intervals of a group with `group_members` members, at the broker's current load.
+    pub(crate) fn intervals(
+        &self,
+        settings: GroupSettings,
+        group_members: usize,
+        config: &GroupCoordinatorConfig,
+    ) -> Intervals {
+        Intervals {
+            settings,
+            group_members,
+            broker_members: self.members.broker_total(),
+            heartbeats_per_second: config.heartbeats_per_second,
+        }
+    }
+
     /// Records that the metadata hash is up to date for `group_epoch`.
     pub(crate) fn mark_hash_current(&mut self, id: &Arc<str>, group_epoch: i32) {
         self.group(id).hashed_epoch = Some(group_epoch);
@@ -75,16 +91,26 @@ impl ModernGroups {
 
     /// Cheaply estimates whether a heartbeat may compute a new target assignment. `is_change` is whether the heartbeat
     /// changes the subscription.
-    pub(crate) fn may_compute_target(&self, id: &str, epochs: &GroupEpochs, is_change: bool, now: Timestamp) -> bool {
-        let Some(group) = self.groups.get(id) else {
+    pub(crate) fn may_compute_target(
+        &self,
+        id: &str,
+        group: &impl ModernGroup,
+        is_change: bool,
+        config: &GroupCoordinatorConfig,
+        now: Timestamp,
+    ) -> bool {
+        let epochs = group.epochs();
+        let Some(cached) = self.groups.get(id) else {
             return true;
         };
         let is_target_stale = epochs.assignment_epoch < epochs.group_epoch;
         if !is_change && !is_target_stale && !self.is_metadata_stale(id, epochs.group_epoch) {
             return false;
         }
-        let interval_ms = group.settings.map(|settings| settings.assignment_interval_ms);
-        interval_ms.is_none_or(|interval_ms| epochs.may_assign(now, interval_ms))
+        cached.settings.is_none_or(|settings| {
+            let intervals = self.intervals(settings, group.member_count(), config);
+            epochs.may_assign(now, intervals.assignment_ms())
+        })
     }
 
     fn group(&mut self, id: &Arc<str>) -> &mut GroupSoftState {

@@ -46,8 +46,12 @@ impl<'a> Decider<'a> {
         group_epoch: i32,
         member: &Member,
         subscriptions: &Subscriptions,
+        is_initializing: bool,
     ) -> MemberTarget<Assignment> {
-        if self.target_status(group_epoch) != TargetStatus::Due {
+        // Partitions whose share state is being initialized will need another assignment, so the interval is not shortened.
+        let interval_ms_max = self.settings().assignment_interval.max_ms;
+        let awaits_state = is_initializing && !self.group.epochs().may_assign(self.decision.now, interval_ms_max);
+        if awaits_state || self.target_status(group_epoch) != TargetStatus::Due {
             return MemberTarget {
                 epoch: self.group.epochs().assignment_epoch,
                 assignment: self.group.target(&member.member_id).cloned().unwrap_or_default(),
@@ -141,7 +145,7 @@ impl<'a> Decider<'a> {
         let partitions = self.group.partitions();
         let names = subscriptions.topic_names();
         let topics = names.filter_map(|name| self.decision.image.topics.get_by_name(name));
-        let missing = topics.filter(|topic| partitions.assignable(topic).count() < topic.partitions.len());
+        let missing = topics.filter(|topic| partitions.assignable_count(topic) < topic.partitions.len());
         missing
             .flat_map(all_partitions)
             .filter(|partition| !partitions.is_initialized(*partition))

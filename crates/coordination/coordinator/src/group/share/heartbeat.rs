@@ -17,9 +17,9 @@ use super::member::{Member, MemberMetadata};
 use crate::RequestContext;
 use crate::group::assignor::Assignment;
 use crate::group::modern::{
-    HeartbeatIds, LEAVE_GROUP_MEMBER_EPOCH, ModernGroup, RecordBuilder, Rejection, sorted_names,
+    HeartbeatIds, HeartbeatPace, LEAVE_GROUP_MEMBER_EPOCH, ModernGroup, RecordBuilder, Rejection, has_reconnected,
+    renew_session, sorted_names,
 };
-use crate::timers::MemberTimeout;
 
 /// Runs the checks on a heartbeat request that do not depend on the group's state.
 pub(super) fn check_request(request: &ShareGroupHeartbeatRequest) -> Result<(), Rejection> {
@@ -68,18 +68,22 @@ impl Decider<'_> {
             epochs.assignment_epoch >= epochs.group_epoch && self.group.has_unassigned(self.decision.image);
         let must_bump = have_topics_changed || has_unassigned || !uninitialized.is_empty();
         let group_epoch = self.update_group_epoch(must_bump, &subscriptions);
-        let target = self.target(group_epoch, &after, &subscriptions);
+        let is_initializing = !uninitialized.is_empty() || !self.group.partitions().initializing.is_empty();
+        let target = self.target(group_epoch, &after, &subscriptions, is_initializing);
         let current = self.reconcile(&after, &target, group_epoch != epochs.group_epoch);
         self.initialize_partitions(&uninitialized, group_epoch);
 
-        let settings = self.settings();
-        self.schedule_timeout(MemberTimeout::Session, &member_id, settings.session_timeout_ms);
-        let must_send_assignment =
-            is_joining || request.subscribed_topic_names.is_some() || current.assigned != before.current.assigned;
+        let may_have_missed_partitions = !current.assigned.is_empty() && has_reconnected(self, &member_id, context);
+        let pace = HeartbeatPace::of_member(!is_joining && uninitialized.is_empty());
+        let heartbeat_interval_ms = renew_session(self, &member_id, context, pace);
+        let must_send_assignment = is_joining
+            || may_have_missed_partitions
+            || request.subscribed_topic_names.is_some()
+            || current.assigned != before.current.assigned;
         Ok(ShareGroupHeartbeatResponse {
             member_id: Some(member_id.to_string()),
             member_epoch: current.epoch,
-            heartbeat_interval_ms: settings.heartbeat_interval_ms,
+            heartbeat_interval_ms,
             assignment: must_send_assignment.then(|| to_response_assignment(&current.assigned)),
             ..Default::default()
         })

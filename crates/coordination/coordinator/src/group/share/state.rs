@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use klamm_machine::replace_entry;
-use klamm_metadata::MetadataImage;
-use klamm_types::TopicIdPartition;
+use klamm_metadata::{MetadataImage, TopicImage};
+use klamm_types::Uuid;
 
 use super::member::Member;
-use super::state_partitions::{StatePartitions, key};
+use super::state_partitions::StatePartitions;
 use crate::group::assignor::Assignment;
 use crate::group::modern::{GroupEpochs, ModernGroup, Subscriptions, decrement};
 
@@ -22,8 +22,8 @@ pub(crate) struct ShareGroup {
     /// The partitions for which the share coordinators hold state for this group.
     partitions: Arc<StatePartitions>,
     subscriptions: Subscriptions,
-    /// The number of members whose target assignment contains each partition.
-    assignee_counts: BTreeMap<TopicIdPartition, usize>,
+    /// The number of members whose target assignment contains each partition, by topic.
+    assignee_counts: BTreeMap<Uuid, BTreeMap<i32, usize>>,
 }
 
 /// A single change to the hard state of a share group.
@@ -51,11 +51,16 @@ impl ShareGroup {
             }
             Change::Target { id, target } => {
                 for (topic_id, partition) in target.iter().flat_map(Assignment::iter) {
-                    *self.assignee_counts.entry(key(topic_id, partition)).or_default() += 1;
+                    let counts = self.assignee_counts.entry(topic_id).or_default();
+                    *counts.entry(partition).or_default() += 1;
                 }
                 let before = replace_entry(&mut self.targets, &id, target);
                 for (topic_id, partition) in before.iter().flat_map(Assignment::iter) {
-                    decrement(&mut self.assignee_counts, &key(topic_id, partition));
+                    let counts = self.assignee_counts.entry(topic_id).or_default();
+                    decrement(counts, &partition);
+                    if counts.is_empty() {
+                        self.assignee_counts.remove(&topic_id);
+                    }
                 }
                 Change::Target { id, target: before }
             }
@@ -84,9 +89,18 @@ impl ShareGroup {
     /// Returns whether a subscribed partition has initialized share state but is in no member's target assignment.
     pub(super) fn has_unassigned(&self, image: &MetadataImage) -> bool {
         let subscribed = self.subscriptions.topic_names();
-        let topics = subscribed.filter_map(|name| image.topics.get_by_name(name));
-        topics
-            .flat_map(|topic| self.partitions.assignable(topic))
-            .any(|partition| !self.assignee_counts.contains_key(&partition))
+        let mut topics = subscribed.filter_map(|name| image.topics.get_by_name(name));
+        topics.any(|topic| self.has_unassigned_in(topic))
+    }
+
+    fn has_unassigned_in(&self, topic: &TopicImage) -> bool {
+        let mut assignable = self.partitions.assignable(topic);
+        let Some(counts) = self.assignee_counts.get(&topic.id) else {
+            return assignable.next().is_some();
+        };
+        // Every heartbeat runs this check, so the partitions of a fully assigned topic are not visited.
+        let end = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
+        let assigned = counts.len() - counts.range(..0).count() - counts.range(end..).count();
+        assigned < topic.partitions.len() && assignable.any(|partition| !counts.contains_key(&partition.partition.0))
     }
 }

@@ -87,6 +87,15 @@ impl StatePartitions {
             .map(move |partition| key(id, partition))
     }
 
+    /// Returns the number of [`Self::assignable`] partitions without visiting them.
+    pub(super) fn assignable_count(&self, topic: &TopicImage) -> usize {
+        let end = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
+        self.initialized.get(&topic.id).map_or(0, |initialized| {
+            let partitions = &initialized.partitions;
+            partitions.len() - partitions.range(..0).count() - partitions.range(end..).count()
+        })
+    }
+
     pub(super) fn is_initialized(&self, partition: TopicIdPartition) -> bool {
         let topic = self.initialized.get(&partition.topic_id);
         topic.is_some_and(|topic| topic.partitions.contains(&partition.partition.0))

@@ -20,8 +20,9 @@ use super::status::{Status, StatusCode};
 use super::tasks::{TaskId, Tasks, from_lists, to_lists};
 use super::topics::ConfiguredTopology;
 use crate::RequestContext;
-use crate::group::modern::{HeartbeatIds, LEAVE_GROUP_STATIC_MEMBER_EPOCH, ModernGroup, RecordBuilder, Rejection};
-use crate::timers::MemberTimeout;
+use crate::group::modern::{
+    HeartbeatIds, HeartbeatPace, LEAVE_GROUP_STATIC_MEMBER_EPOCH, ModernGroup, RecordBuilder, Rejection, renew_session,
+};
 
 /// The first version whose response reports missing client tags and can request the topology description.
 const TAGS_AND_DESCRIPTIONS_VERSION_MIN: i16 = 1;
@@ -110,19 +111,19 @@ impl Decider<'_> {
         after.current = current.inspect_err(|_| drop(self.soft.task_offsets.remove(&after.member_id)))?;
 
         self.cache_configured_topology(&readiness, group_epoch);
-        let settings = self.settings();
-        self.schedule_timeout(MemberTimeout::Session, &after.member_id, settings.session_timeout_ms);
         if request.shutdown_application {
             self.request_shutdown(&request.member_id);
         }
         let mut response = self.build_response(request, &before, &after, &readiness.configured);
-        response.heartbeat_interval_ms = settings.heartbeat_interval_ms;
         statuses.extend(readiness.configured.problem.clone());
         statuses.extend(self.shutdown_status());
         if context.api_version >= TAGS_AND_DESCRIPTIONS_VERSION_MIN {
             response.topology_description_required = self.request_description_if_due(&after, topology.epoch);
             statuses.extend(self.missing_tags_status(&after.metadata));
         }
+        let pace = HeartbeatPace::of_member(request.member_epoch != 0 && after.is_reconciled_to(target.epoch));
+        let pace = statuses.iter().map(Status::heartbeat_pace).fold(pace, Ord::max);
+        response.heartbeat_interval_ms = renew_session(self, &after.member_id, context, pace);
         response.status = Some(statuses.into_iter().map(Status::into_response).collect());
         Ok(StreamsHeartbeatResult {
             response,

@@ -2,6 +2,8 @@
 
 use klamm_protocol::messages::streams_group_heartbeat_response::Status as ResponseStatus;
 
+use crate::group::modern::HeartbeatPace;
+
 /// A condition that the application or its operator should know about.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Status {
@@ -26,6 +28,19 @@ impl Status {
         Self {
             code,
             detail: detail.into(),
+        }
+    }
+
+    /// Returns the fastest pace for a member with this status. Kafka Streams logs a warning for every response that has a
+    /// status, and fails if a source topic is missing for two heartbeat intervals.
+    pub(super) fn heartbeat_pace(&self) -> HeartbeatPace {
+        match self.code {
+            StatusCode::AssignmentDelayed | StatusCode::MissingInternalTopics => HeartbeatPace::Starting,
+            StatusCode::StaleTopology
+            | StatusCode::MissingSourceTopics
+            | StatusCode::IncorrectlyPartitionedTopics
+            | StatusCode::ShutdownApplication
+            | StatusCode::MissingClientTags => HeartbeatPace::Configured,
         }
     }
 

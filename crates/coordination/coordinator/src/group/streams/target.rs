@@ -36,7 +36,10 @@ impl Decider<'_> {
         let assignment = match self.target_status(group_epoch) {
             TargetStatus::UpToDate => self.last_target(member),
             TargetStatus::Delayed => {
-                report_delay("Assignment delayed due to the configured assignment interval.");
+                // Kafka Streams stops processing while it has this status, so an adaptive delay is not reported.
+                if !self.settings().assignment_interval.is_adaptive() {
+                    report_delay("Assignment delayed due to the configured assignment interval.");
+                }
                 self.last_target(member)
             }
             TargetStatus::Due => {

@@ -1,0 +1,189 @@
+//! Tests the adaptive heartbeat, assignment and regex intervals, one request at a time.
+
+use klamm_coordinator::{BrokerMembers, GroupResponse};
+
+use super::parse;
+use super::script::Script;
+
+/// The command that joins a group of each type, and the type's name in configuration keys.
+const JOINS: [(&str, &str); 3] = [
+    ("heartbeat g m1 topics=foo", "consumer"),
+    ("share g m1 topics=foo", "share"),
+    ("streams g m1 reads=foo", "streams"),
+];
+
+fn start(properties: &str) -> Script {
+    let mut script = Script::adaptive(properties, BrokerMembers::default());
+    script.run("topics foo=6 bar=3");
+    script
+}
+
+/// Sends a heartbeat that must succeed, and returns the interval in its response.
+#[track_caller]
+fn interval(script: &mut Script, command: &str) -> i32 {
+    let request = parse::call(command);
+    let (error, interval_ms) = match script.decide(request.api_version, &request.client, request.call).1 {
+        GroupResponse::ConsumerGroupHeartbeat(response) => (response.error_code, response.heartbeat_interval_ms),
+        GroupResponse::ShareGroupHeartbeat(response) => (response.error_code, response.heartbeat_interval_ms),
+        GroupResponse::StreamsGroupHeartbeat(result) => {
+            (result.response.error_code, result.response.heartbeat_interval_ms)
+        }
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(error, 0, "{command}");
+    interval_ms
+}
+
+fn last_line(script: &mut Script, command: &str) -> String {
+    script.run(command).pop().unwrap()
+}
+
+#[test]
+fn the_heartbeat_interval_is_short_unless_the_operator_sets_one() {
+    let cases = [
+        ("", "", [100, 200]),
+        ("klamm.group.heartbeats.per.second=0", "", [5000, 5000]),
+        ("group.TYPE.heartbeat.interval.ms=5000", "", [5000, 5000]),
+        ("group.TYPE.min.heartbeat.interval.ms=700", "", [700, 700]),
+        ("", "TYPE.heartbeat.interval.ms=5000", [5000, 5000]),
+        ("", "TYPE.session.timeout.ms=50000", [100, 200]),
+    ];
+    for (join, kind) in JOINS {
+        for (broker, group, expected) in cases {
+            let mut script = start(&broker.replace("TYPE", kind));
+            script.run(&format!("config g {}", group.replace("TYPE", kind)));
+            let next = format!("{} epoch=2", join.rsplit_once(' ').unwrap().0);
+            let actual = [join, &next].map(|command| interval(&mut script, command));
+            assert_eq!(actual, expected, "{kind} {broker} {group}");
+        }
+    }
+}
+
+#[test]
+fn the_coordinators_of_a_broker_share_one_budget() {
+    let members = BrokerMembers::default();
+    let [mut quiet, mut busy] =
+        [(); 2].map(|()| Script::adaptive("klamm.group.heartbeats.per.second=10", members.clone()));
+    let join = |script: &mut Script, count| {
+        for number in 0..count {
+            script.run(&format!("share busy m{number} topics=foo"));
+        }
+    };
+    let heartbeat = "heartbeat g m1 epoch=2";
+    quiet.run("heartbeat g m1 topics=foo");
+    join(&mut busy, 9);
+    assert_eq!(interval(&mut quiet, heartbeat), 1000);
+    busy.run("share busy m0 epoch=-1");
+    assert_eq!(interval(&mut quiet, heartbeat), 900);
+    busy.wait(45_000);
+    assert_eq!(interval(&mut quiet, heartbeat), 200, "the sessions have expired");
+
+    join(&mut busy, 60);
+    assert_eq!(interval(&mut quiet, "heartbeat g m2 topics=foo"), 5000);
+    quiet.wait(999);
+    assert_eq!(last_line(&mut quiet, heartbeat), "= m1 2");
+    quiet.wait(1);
+    assert_eq!(last_line(&mut quiet, heartbeat), "= m1 3");
+    drop(busy);
+    assert_eq!(interval(&mut quiet, "heartbeat g m1 epoch=3"), 200);
+}
+
+#[test]
+fn a_member_that_keeps_reconnecting_backs_off_for_longer() {
+    let mut script = start("");
+    script.run("heartbeat g m1 topics=foo");
+    for backoff_s in [60, 240, 960] {
+        script.client_port += 1;
+        for _ in 0..backoff_s / 5 {
+            assert_eq!(interval(&mut script, "heartbeat g m1 epoch=2"), 5000);
+            script.wait(5000);
+        }
+        assert_eq!(interval(&mut script, "heartbeat g m1 epoch=2"), 200);
+    }
+}
+
+#[test]
+fn a_changed_assignment_is_repeated_until_it_is_acknowledged() {
+    let mut script = start("");
+    script.run("heartbeat g m1 topics=bar");
+    script.wait(100);
+    script.run("topics bar=4");
+    let repeated = "heartbeat g m1 epoch=2";
+    assert_eq!(last_line(&mut script, repeated), "= m1 3 bar:0/1/2/3");
+    assert!(last_line(&mut script, repeated).contains("FENCED_MEMBER_EPOCH"));
+    script.client_port += 1;
+    assert!(last_line(&mut script, "heartbeat g m1 epoch=2 owned=foo:0").contains("FENCED_MEMBER_EPOCH"));
+    for command in [repeated, "heartbeat g m1 epoch=3"] {
+        assert_eq!(last_line(&mut script, command), "= m1 3 bar:0/1/2/3");
+        let partial = "heartbeat g m1 epoch=3 owned=bar:0/1/2";
+        assert_eq!(last_line(&mut script, partial), "= m1 3");
+    }
+    for command in ["heartbeat g m1 epoch=3 owned=bar:0/1/2/3", "heartbeat g m1 epoch=3"] {
+        assert_eq!(last_line(&mut script, command), "= m1 3");
+    }
+}
+
+#[test]
+fn a_share_member_has_its_partitions_at_its_second_heartbeat_and_after_a_reconnect() {
+    let mut script = start("");
+    let interval_ms = interval(&mut script, "share g m1 topics=bar");
+    script.run("state-change-succeeds");
+    script.wait(interval_ms.into());
+    assert_eq!(last_line(&mut script, "share g m1 epoch=2"), "= m1 3 bar:0/1/2");
+    script.client_port += 1;
+    assert_eq!(last_line(&mut script, "share g m1 epoch=2"), "= m1 3 bar:0/1/2");
+    assert_eq!(last_line(&mut script, "share g m1 epoch=3"), "= m1 3");
+}
+
+#[test]
+fn a_share_assignment_waits_for_the_state_of_new_partitions() {
+    let mut script = start("");
+    script.run("share g m1 topics=new");
+    script.run("topics new=2");
+    for _ in 0..2 {
+        script.wait(100);
+        assert!(script.run("share g m1 epoch=2").contains(&"= m1 2".to_owned()));
+    }
+    script.run("state-change-succeeds");
+    assert_eq!(last_line(&mut script, "share g m1 epoch=2"), "= m1 3 new:0/1");
+}
+
+#[test]
+fn a_streams_member_with_a_status_sends_fewer_heartbeats() {
+    for (properties, topology, expected) in [
+        ("", "missing", 5000),
+        ("", "foo*changelog", 1000),
+        ("group.streams.initial.rebalance.delay.ms=3000", "foo", 1000),
+    ] {
+        let join = format!("streams g m1 reads={topology}");
+        assert_eq!(interval(&mut start(properties), &join), expected, "{topology}");
+    }
+}
+
+#[test]
+fn an_adaptive_assignment_delay_does_not_pause_streams_members() {
+    for (properties, is_reported) in [("", false), ("group.streams.assignment.interval.ms=1000", true)] {
+        let mut script = start(properties);
+        script.run("streams g m1 reads=foo");
+        script.run("streams g m2 reads=foo");
+        let response = last_line(&mut script, "streams g m1 epoch=2");
+        assert_eq!(response.contains("ASSIGNMENT_DELAYED"), is_reported, "{response}");
+    }
+}
+
+#[test]
+fn the_interval_between_regex_resolutions_grows_with_the_number_of_topics() {
+    for (other_topics, interval_ms) in [(0, 400), (997, 1000)] {
+        let mut script = start("");
+        for number in 0..other_topics {
+            script.run(&format!("topics t{number}=1"));
+        }
+        script.run("heartbeat g m1 regex=ba.");
+        script.wait(interval_ms);
+        script.run("topics baz=1");
+        script.run("heartbeat g m1 epoch=1");
+        assert_eq!(script.wait(1), [""; 0]);
+        script.run("heartbeat g m1 epoch=2");
+        assert_eq!(script.wait(0), ["regex g ba. [bar,baz]", "epoch g 3"]);
+    }
+}
