@@ -19,6 +19,7 @@ pub mod damage;
 pub mod deliveries;
 pub mod directories;
 pub mod durability;
+pub mod group_intervals;
 pub mod groups;
 pub mod history;
 pub mod holes;

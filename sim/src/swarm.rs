@@ -12,6 +12,7 @@ use klamm_io::sim::{NetBehavior, SimRandom};
 use klamm_io::{Io, Random};
 use klamm_types::{NodeId, Timestamp};
 
+use crate::group_intervals::GroupIntervals;
 use crate::operations::Operations;
 
 #[derive(Clone, Debug)]
@@ -162,18 +163,15 @@ impl Swarm {
         // Use a separate random number stream for the consumer group settings, so that choosing them does not change the
         // rest of a seed's configuration.
         let consumer_random = random.fork("consumer groups");
-        let session_timeout_ms = consumer_random.between(1500, 6000);
+        let intervals = GroupIntervals::draw(&random.fork("group intervals"));
         let mixed_random = random.fork("mixed groups");
         let migration_policy = POLICIES[mixed_random.below(POLICIES.len() as u64) as usize];
         let mut properties = properties(random, has_metadata_dir, members.len() > 1);
         properties.push(quorum_property(&members, has_dynamic_voters));
-        properties.extend(consumer_group_properties(
-            &consumer_random,
-            session_timeout_ms,
-            migration_policy,
-        ));
+        properties.extend(consumer_group_properties(&consumer_random, migration_policy));
         let streams_random = random.fork("streams groups");
-        properties.extend(streams_group_properties(&streams_random, session_timeout_ms));
+        let initial_delay = draw_property(&streams_random, "group.streams.initial.rebalance.delay.ms", 0, 500);
+        properties.push(initial_delay);
         let brokers = members.iter().filter(|member| member.is_broker()).count();
         properties.extend(replication_properties(&random.fork("replication"), brokers));
         properties.extend(compaction_properties(&random.fork("compaction"), brokers));
@@ -187,7 +185,7 @@ impl Swarm {
             shares: if is_lossless { shares } else { shares.without_groups() },
             members,
             duration: Duration::from_secs(random.between(8, 30)),
-            properties: properties.collect(),
+            properties: properties.chain(intervals.properties).collect(),
             has_metadata_dir,
             has_dynamic_voters,
             faults,
@@ -209,7 +207,7 @@ impl Swarm {
             mixed_groups: mixed_random.between(0, 2),
             mixed_members: mixed_random.between(2, 5),
             migration_policy,
-            session_timeout_ms,
+            session_timeout_ms: intervals.session_timeout_ms,
             moves_replicas: log_dirs.len() > 1 && random.fork("moves").one_in(2),
             log_dirs,
             deletes_records: random.one_in(2),
@@ -310,11 +308,6 @@ impl Shares {
 
     fn properties(self, random: &SimRandom, brokers: usize) -> Vec<(&'static str, String)> {
         vec![
-            ("group.share.min.session.timeout.ms", "1000".to_owned()),
-            draw_property(random, "group.share.session.timeout.ms", 1500, 6000),
-            ("group.share.min.heartbeat.interval.ms", "100".to_owned()),
-            ("group.share.heartbeat.interval.ms", "500".to_owned()),
-            draw_property(random, "group.share.assignment.interval.ms", 0, 1000),
             ("group.share.min.record.lock.duration.ms", "1000".to_owned()),
             ("group.share.record.lock.duration.ms", self.lock_ms.to_string()),
             ("group.share.delivery.count.limit", self.delivery_limit.to_string()),
@@ -406,32 +399,15 @@ fn properties(random: &SimRandom, has_metadata_dir: bool, is_cluster: bool) -> V
     properties
 }
 
-/// Returns consumer group settings with short timeouts, so that session expirations and rebalances occur within a run.
-fn consumer_group_properties(random: &SimRandom, session_timeout_ms: u64, policy: &str) -> Vec<(&'static str, String)> {
+fn consumer_group_properties(random: &SimRandom, policy: &str) -> Vec<(&'static str, String)> {
     let mut properties = vec![
-        ("group.consumer.min.session.timeout.ms", "1000".to_owned()),
-        ("group.consumer.session.timeout.ms", session_timeout_ms.to_string()),
-        ("group.consumer.min.heartbeat.interval.ms", "100".to_owned()),
-        ("group.consumer.heartbeat.interval.ms", "500".to_owned()),
         ("group.consumer.migration.policy", policy.to_owned()),
         ("group.consumer.regex.refresh.interval.ms", "10000".to_owned()),
-        draw_property(random, "group.consumer.assignment.interval.ms", 0, 1000),
     ];
     if random.one_in(2) {
         properties.push(("group.consumer.assignors", "range,uniform".to_owned()));
     }
     properties
-}
-
-fn streams_group_properties(random: &SimRandom, session_timeout_ms: u64) -> Vec<(&'static str, String)> {
-    vec![
-        ("group.streams.min.session.timeout.ms", "1000".to_owned()),
-        ("group.streams.session.timeout.ms", session_timeout_ms.to_string()),
-        ("group.streams.min.heartbeat.interval.ms", "100".to_owned()),
-        ("group.streams.heartbeat.interval.ms", "500".to_owned()),
-        draw_property(random, "group.streams.assignment.interval.ms", 0, 1000),
-        draw_property(random, "group.streams.initial.rebalance.delay.ms", 0, 500),
-    ]
 }
 
 /// Returns replication settings with short timeouts, so that ISR changes and broker fencing occur within a run.

@@ -13,6 +13,7 @@ use klamm_io::{Random, time};
 use klamm_types::ErrorCode;
 
 use super::heartbeat::{Heartbeat, HeartbeatResult, MemberState, Protocol};
+use super::heartbeat_timer::HeartbeatTimer;
 use super::membership::{LEAVE_EPOCH, Membership, STATIC_LEAVE_EPOCH, ends_membership};
 use super::offsets::{self, Committer};
 use super::{MembershipEnd, think};
@@ -31,6 +32,7 @@ pub struct ConsumerMember {
     name: String,
     protocol: Protocol,
     membership: Membership,
+    timer: HeartbeatTimer,
     subscription: Subscription,
     /// The number of commit attempts.
     commits: usize,
@@ -53,6 +55,7 @@ impl ConsumerMember {
             protocol: Protocol::Consumer,
             membership: Membership::new(world.clone(), group, instance_id),
             subscription: Subscription::draw(&random),
+            timer: HeartbeatTimer::default(),
             commits: 0,
             is_rejected: false,
             world,
@@ -131,8 +134,14 @@ impl ConsumerMember {
                 _ => {}
             }
         }
+        self.membership.maybe_revoke(&self.random);
+        // Like a real client, the member sends an early heartbeat only to report a change or to retry.
+        let is_due = self.timer.is_due(&self.world) || self.membership.needs_full_heartbeat();
+        if is_due && !self.heartbeat().await {
+            return false;
+        }
         match self.random.below(5) {
-            0 | 1 => self.heartbeat().await,
+            0 | 1 => true,
             2 => {
                 self.fetch().await;
                 true
@@ -143,7 +152,6 @@ impl ConsumerMember {
 
     /// Sends a heartbeat, with the owned partitions if they changed. Returns whether the membership continues.
     async fn heartbeat(&mut self) -> bool {
-        self.membership.maybe_revoke(&self.random);
         let heartbeat = self.next_heartbeat();
         let sent = self.world.moment();
         let Ok(reply) = self.send(&heartbeat).await else {
@@ -164,6 +172,7 @@ impl ConsumerMember {
         match code {
             ErrorCode::NONE if reply.has_unknown_topic => self.membership.mark_out_of_sync(),
             ErrorCode::NONE => {
+                self.timer.restart(&self.world, reply.interval_ms);
                 let is_full = heartbeat.full_state.is_some();
                 self.membership
                     .apply_response(reply.epoch, reply.new_assignment, sent, is_full, &self.link);
@@ -205,7 +214,7 @@ impl ConsumerMember {
     async fn commit(&mut self) -> bool {
         self.commits += 1;
         let Some(offset_key) = self.pick_owned_partition() else {
-            return self.heartbeat().await;
+            return true;
         };
         let code = self.commit_as(self.membership.epoch, &offset_key).await;
         match code {

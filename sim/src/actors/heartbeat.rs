@@ -46,6 +46,7 @@ pub struct MemberState {
 pub struct HeartbeatResult {
     pub code: ErrorCode,
     pub epoch: i32,
+    pub interval_ms: i32,
     pub new_assignment: Option<BTreeSet<TopicIdPartition>>,
     /// Whether the assignment has tasks of a topic whose ID is unknown. The member can neither track nor report those
     /// tasks, so it treats the response as lost.
@@ -92,6 +93,7 @@ impl Heartbeat {
         Ok(HeartbeatResult {
             code: ErrorCode(response.error_code),
             epoch: response.member_epoch,
+            interval_ms: response.heartbeat_interval_ms,
             new_assignment,
             has_unknown_topic: false,
         })
@@ -132,6 +134,7 @@ impl Heartbeat {
         Ok(HeartbeatResult {
             code: ErrorCode(response.error_code),
             epoch: response.member_epoch,
+            interval_ms: response.heartbeat_interval_ms,
             has_unknown_topic: new_assignment == Some(None),
             new_assignment: new_assignment.flatten(),
         })

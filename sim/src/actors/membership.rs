@@ -102,7 +102,7 @@ impl Membership {
         };
     }
 
-    /// Randomly completes or postpones a pending revocation. Called before each heartbeat.
+    /// Randomly completes or postpones a pending revocation. Called at each step of the member.
     pub fn maybe_revoke(&mut self, random: &SimRandom) {
         if self.owned != self.assigned && random.one_in(2) {
             self.owned.clone_from(&self.assigned);

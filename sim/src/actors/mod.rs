@@ -11,6 +11,7 @@ pub mod fetch_session;
 pub mod fetcher;
 pub mod group_member;
 pub mod heartbeat;
+pub mod heartbeat_timer;
 pub mod idempotent_producer;
 pub mod java_consumer;
 pub mod list_offsets;

@@ -8,7 +8,7 @@ use klamm_types::ErrorCode;
 
 use crate::coverage::Coverage;
 use crate::groups::OffsetKey;
-use crate::link::{Link, Route};
+use crate::link::{Link, NEWEST, Route};
 use crate::world::World;
 
 /// The identity of a committing member.
@@ -132,3 +132,12 @@ pub fn is_membership_error(code: ErrorCode) -> bool {
 
 /// The last version of OffsetCommit and OffsetFetch with topic names, and the first that supports consumer group members.
 const TOPIC_NAME_VERSION: i16 = 9;
+
+/// Sets `share.auto.offset.reset=earliest` for a group. Returns whether that succeeded.
+pub async fn read_from_earliest(link: &mut Link, group: &str) -> bool {
+    let request = requests::set_config(GROUP_RESOURCE, group, "share.auto.offset.reset", "earliest");
+    let reply = link.call(Route::Any, &request, NEWEST).await;
+    reply.is_ok_and(|reply| reply.responses.iter().all(|result| result.error_code == 0))
+}
+
+const GROUP_RESOURCE: i8 = 32;

@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_builders::requests;
 use klamm_io::sim::SimRandom;
 use klamm_io::{Random, time};
 use klamm_protocol::messages::{
@@ -17,6 +16,8 @@ use klamm_protocol::messages::{
 use klamm_records::Batches;
 use klamm_types::{ErrorCode, NodeId, Uuid};
 
+use super::heartbeat_timer::HeartbeatTimer;
+use super::offsets::read_from_earliest;
 use super::think;
 use crate::checkers::deliveries;
 use crate::coverage::Coverage;
@@ -38,6 +39,7 @@ pub struct ShareConsumer {
     epoch: i32,
     /// Whether a heartbeat response was lost, so that the next response must repeat the member's assignment.
     has_missed_response: bool,
+    timer: HeartbeatTimer,
     assigned: BTreeSet<i32>,
     sessions: BTreeMap<NodeId, Session>,
     /// The acquired records, by partition and offset.
@@ -66,13 +68,6 @@ struct AcquiredRecord {
 /// The acknowledgements for one partition, by offset.
 type Acknowledgements = BTreeMap<i64, AckType>;
 
-/// Sets `share.auto.offset.reset=earliest` for a group. Returns whether that succeeded.
-pub async fn read_from_earliest(link: &mut Link, group: &str) -> bool {
-    let request = requests::set_config(GROUP_RESOURCE, group, "share.auto.offset.reset", "earliest");
-    let reply = link.call(Route::Any, &request, NEWEST).await;
-    reply.is_ok_and(|reply| reply.responses.iter().all(|result| result.error_code == 0))
-}
-
 impl ShareConsumer {
     pub fn new(world: World, link: Link, random: SimRandom, group: &str, name: &str) -> Self {
         Self {
@@ -85,6 +80,7 @@ impl ShareConsumer {
             id: String::new(),
             epoch: 0,
             has_missed_response: false,
+            timer: HeartbeatTimer::default(),
             assigned: BTreeSet::new(),
             sessions: BTreeMap::new(),
             held: BTreeMap::new(),
@@ -104,7 +100,9 @@ impl ShareConsumer {
             if self.id.is_empty() {
                 self.id = self.random.uuid().to_string();
             }
-            self.heartbeat(self.epoch).await;
+            if self.epoch == 0 || self.timer.is_due(&self.world) {
+                self.heartbeat(self.epoch).await;
+            }
             if !self.world.phase.is_liveness() {
                 self.maybe_misbehave().await;
             }
@@ -134,7 +132,10 @@ impl ShareConsumer {
         let code = ErrorCode(reply.error_code);
         self.link.handle_error(code);
         match code {
-            ErrorCode::NONE => self.epoch = reply.member_epoch.max(0),
+            ErrorCode::NONE if epoch != LEAVE_EPOCH => {
+                self.epoch = reply.member_epoch;
+                self.timer.restart(&self.world, reply.heartbeat_interval_ms);
+            }
             ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::FENCED_MEMBER_EPOCH | ErrorCode::GROUP_ID_NOT_FOUND => {
                 (self.epoch, self.assigned) = (0, BTreeSet::new());
             }
@@ -586,7 +587,6 @@ fn batches(acks: Option<&Acknowledgements>) -> impl Iterator<Item = (i64, i64, V
     batches.into_iter()
 }
 
-const GROUP_RESOURCE: i8 = 32;
 const LEAVE_EPOCH: i32 = -1;
 const RECORDS_MAX: i32 = 20;
 /// How long the broker may still process a request that got no response.

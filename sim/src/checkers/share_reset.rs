@@ -13,7 +13,7 @@ use klamm_protocol::messages::share_fetch_request::{FetchPartition, FetchTopic};
 use klamm_protocol::messages::{ShareAcknowledgeRequest, ShareFetchRequest, ShareGroupHeartbeatRequest};
 use klamm_types::{ErrorCode, Uuid};
 
-use crate::actors::share_consumer;
+use crate::actors::offsets;
 use crate::coverage::Coverage;
 use crate::deliveries::TOPIC;
 use crate::link::{Link, NEWEST, Route};
@@ -29,7 +29,7 @@ pub async fn check(world: &World, link: &mut Link, random: &SimRandom) {
         id: random.uuid().to_string(),
         session_epoch: 0,
     };
-    if !share_consumer::read_from_earliest(link, GROUP).await || !member.consume_first_record(link).await {
+    if !offsets::read_from_earliest(link, GROUP).await || !member.consume_first_record(link).await {
         // The partition is empty, so there is no first record to consume.
         return;
     }
