@@ -4,7 +4,8 @@ use anyhow::Result;
 
 use crate::case::CaseContext;
 use crate::coordination::{
-    fixture_groups, group_log, internal_topics, share_groups, streams_groups, transaction_tools, transactions,
+    fixture_groups, group_log, internal_topics, rebalances, share_groups, streams_groups, transaction_tools,
+    transactions,
 };
 use crate::external_tools::Tool;
 use crate::external_tools::Tool::{
@@ -167,6 +168,11 @@ pub(crate) const CASES: &[Case] = &[
     both("foreign-groups", &[ApacheKafka], fixture_groups::check),
     both("share-consumers", &[JavaClients], share_groups::consumers),
     both("share-turns", &[JavaClients], share_groups::swapped),
+    both("rebalances-java", &[JavaClients], rebalances::java),
+    both("rebalances-librdkafka", &[ConfluentKafka], rebalances::librdkafka),
+    both("rebalances-franz-go", &[FranzGo], rebalances::franz_go),
+    both("rebalances-share", &[JavaClients], rebalances::share),
+    both("rebalances-streams", &[JavaClients], rebalances::streams),
     both("group-log", &[ApacheKafka], group_log::check),
     both("transaction-steps", &[JavaClients], transactions::steps),
     both(

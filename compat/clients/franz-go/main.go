@@ -22,7 +22,7 @@ const (
 
 // loads go on while their cluster is changed; they are told the brokers and a topic.
 var loads = map[string]func(brokers []string, topic string){
-	"copies": runCopies, "queue": runQueue, "queue-member": runQueueMember,
+	"copies": runCopies, "queue": runQueue, "queue-member": runQueueMember, "members": runMembers,
 }
 
 func main() {

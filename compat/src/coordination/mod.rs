@@ -3,6 +3,7 @@
 pub(crate) mod fixture_groups;
 pub(crate) mod group_log;
 pub(crate) mod internal_topics;
+pub(crate) mod rebalances;
 pub(crate) mod share_groups;
 pub(crate) mod streams_groups;
 pub(crate) mod transaction_tools;

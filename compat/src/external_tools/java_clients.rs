@@ -13,7 +13,7 @@ use crate::layout;
 use crate::program::Program;
 
 const NAME: &str = "java-client";
-const SOURCES: [&str; 14] = [
+const SOURCES: [&str; 15] = [
     "CertificateMatrix.java",
     "Clients.java",
     "Copy.java",
@@ -23,6 +23,7 @@ const SOURCES: [&str; 14] = [
     "HistoryProducers.java",
     "LineProducer.java",
     "MatrixCase.java",
+    "Members.java",
     "Shares.java",
     "Streams.java",
     "TestCertificate.java",

@@ -9,9 +9,10 @@ mod security;
 use std::fmt;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, Result};
-use klamm_testkit::{Connection, NodeProcess};
+use klamm_testkit::{Connection, NodeProcess, Signal, send_signal};
 use serde_json::json;
 
 pub(crate) use crate::slot::free_ports;
@@ -162,6 +163,14 @@ impl Node {
             .take()
             .context("the node is not running")?
             .stop(STOP_TIMEOUT)
+    }
+
+    /// Suspends the process for `duration`.
+    pub(crate) fn pause(&self, duration: Duration) -> Result<()> {
+        let node = self.process.as_ref().context("the node is not running")?;
+        send_signal(&node.process, Signal::STOP)?;
+        std::thread::sleep(duration);
+        send_signal(&node.process, Signal::CONT)
     }
 
     /// Sends SIGKILL.

@@ -77,6 +77,7 @@ const SERIAL: &[Case] = &[
     ("browser", DEFAULT, Storage),
     ("walk-through", DEFAULT, Applications),
     ("directories", DEFAULT, Storage),
+    ("rebalances", DEFAULT, Applications),
     ("group-log", DEFAULT, Applications),
     (DAMAGE, DEFAULT, Safety),
     ("kills", DEFAULT, Safety),
