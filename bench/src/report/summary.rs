@@ -58,7 +58,7 @@ pub(super) const NODE_HEADLINES: &[Headline] = headlines! {
     "e2e" p50_ms "end-to-end p50 latency at 1,000 records/s" "ms";
     "e2e" p99_ms "end-to-end p99 latency at 1,000 records/s" "ms";
     "later-commit" commits_s "offset commits on 100 connections" "commits/s";
-    "later-many-members" settled_s "10,000 consumers join a group" "s";
+    "members" join_s "rebalance after a consumer joins a group of 1,000" "s";
     "transactions" txn_s "transactions of 10 records, 4 producers" "transactions/s";
     "start" start_ms "startup, until the first accepted record" "ms";
     "start" idle_rss_mib "resident memory when idle" "MiB";

@@ -1,4 +1,4 @@
-//! The rows of the tables in bench/results.md, with Klamm's targets.
+//! A table of the rows in bench/results.md, with Klamm's targets.
 
 /// One results table in bench/results.md.
 #[derive(Debug)]
@@ -407,29 +407,43 @@ pub(super) const TABLES: &[Table] = tables! {
             restarted_peak_rss_mib "peak resident memory during a restart, MiB" None;
         }
     }
-    "members,beats" {
-        "members" "1,000 members join a node's first group" {
-            settled_s "time until stable, s" RatioAtMost(1.0 / 3.0);
-            balanced_s "time until balanced, s" None;
-            cpu_us_per_hb "CPU per heartbeat, µs" RatioAtMost(1.0 / 3.0);
+    "members,rolling-members,beats,member-scale" {
+        "few-members" "a group of 30" {
+            balanced_s "time until balanced after all members start, s" None because "heartbeat-interval";
+            join_s "time until balanced after a join, s" AtMost(0.5) because "heartbeat-interval";
+            leave_s "time until balanced after a leave, s" AtMost(0.5) because "heartbeat-interval";
         }
-        "many-members" "10,000 members join a node's second group" {
-            settled_s "time until stable, s" RatioAtMost(0.2);
-            balanced_s "time until balanced, s" None;
-            cpu_us_per_hb "CPU per heartbeat, µs" RatioAtMost(1.0 / 3.0);
+        "members" "a group of 1,000" {
+            balanced_s "time until balanced after all members start, s" None because "heartbeat-interval";
+            join_s "time until balanced after a join, s" AtMost(1.0) because "heartbeat-interval";
+            leave_s "time until balanced after a leave, s" AtMost(1.0) because "heartbeat-interval";
+            cores "CPU while settled, cores" None;
+        }
+        "many-members" "a group of 10,000" {
+            balanced_s "time until balanced after all members start, s" None because "heartbeat-interval";
+            join_s "time until balanced after a join, s" AtMost(2.0) because "heartbeat-interval";
+            leave_s "time until balanced after a leave, s" AtMost(2.0) because "heartbeat-interval";
+            cores "CPU while settled, cores" None;
             kib_per_member "memory per member, KiB" AtMost(3.0);
         }
-        "later-members" "1,000 members join a node's third group" {
-            settled_s "time until stable, s" None;
-            cpu_us_per_hb "CPU per heartbeat, µs" None;
+        "rolling-consumer" "1,000 members restart in 60 s, consumer protocol" {
+            cpu_s "CPU time, s" None;
+            balanced_s "time until balanced after the last restart, s" None;
         }
-        "later-many-members" "10,000 members join a node's fourth group" {
-            settled_s "time until stable, s" None;
-            cpu_us_per_hb "CPU per heartbeat, µs" None;
+        "rolling-classic" "1,000 members restart in 60 s, classic protocol" {
+            cpu_s "CPU time, s" None;
+            balanced_s "time until balanced after the last restart, s" None;
         }
         "beats" "100,000 members in 100 groups, a heartbeat every 5 s" {
             cores "CPU, cores" AtMost(0.5);
             cpu_us_per_hb "CPU per heartbeat, µs" None;
+            hb_p99_ms "p99 heartbeat latency, ms" None because "cpu-saturation";
+            kib_per_member "memory per member, KiB" None;
+        }
+        "member-scale" "300,000 members in 300 groups on 10,000 connections" {
+            unbalanced_groups "groups not balanced within three minutes" None because "cpu-saturation";
+            hb_s "throughput, heartbeats/s" None;
+            cores "CPU, cores" None;
             hb_p99_ms "p99 heartbeat latency, ms" None because "cpu-saturation";
             kib_per_member "memory per member, KiB" None;
         }

@@ -106,13 +106,15 @@ fn wait_until(description: &str, mut condition: impl FnMut() -> Result<bool>) ->
 type MeasureFn = fn(&Bench, &mut Journal, Implementation) -> Result<()>;
 
 /// The workloads, grouped by the node that they share.
-const GROUPS: [(&[&str], MeasureFn); 42] = [
+const GROUPS: [(&[&str], MeasureFn); 44] = [
     (&["start"], start::measure),
     (&["produce", "fetch", "small", "e2e", "conns"], load::measure),
     (&["codecs"], codecs::measure),
     (&["topics", "restart"], topics::measure),
     (&["members"], groups::measure),
+    (&["rolling-members"], groups::measure_restarts),
     (&["beats"], groups::measure_heartbeats),
+    (&["member-scale"], groups::measure_scale),
     (&["commit"], commits::measure),
     (&["cold-reader"], cold_reader::measure),
     (&["catch-up"], cold_reader::measure_catch_up),
