@@ -4,6 +4,7 @@ import pytest
 from batch_consumer import consume_batches
 from confluent_kafka import Message
 from dead_letter import consume_with_dead_letters, parse_order
+from idempotent_sink import apply_once, consume_queue, open_database
 from klamm import Broker
 from producer import send_orders
 
@@ -42,3 +43,24 @@ def test_an_invalid_order_goes_to_the_dead_letter_topic(klamm_broker: Broker) ->
     [dead_letter] = read(klamm_broker, "orders.dead-letters", "inspection")
     assert dead_letter.value() == b"not JSON"
     assert ("source", b"orders-0@1") in (dead_letter.headers() or [])
+
+
+def test_a_redelivered_order_is_counted_once(klamm_broker: Broker) -> None:
+    klamm_broker.create_topic("orders", partitions=3)
+    from_earliest = "share.auto.offset.reset=earliest"
+    klamm_broker.run_tool("configs", "--alter", "--group", "totals", "--add-config", from_earliest)
+    send_orders(klamm_broker.bootstrap_servers, "orders", [{"customer": n % 2, "cents": 1} for n in range(100)])
+    database = open_database(":memory:")
+    deliveries: list[Message] = []
+
+    def process(record: Message) -> None:
+        apply_once(database, record)
+        deliveries.append(record)
+        if len(deliveries) == 10:
+            raise ConnectionError("the worker fails before it acknowledges the record")
+
+    with pytest.raises(ConnectionError):
+        consume_queue(klamm_broker.bootstrap_servers, "orders", "totals", process, idle_seconds=30)
+    consume_queue(klamm_broker.bootstrap_servers, "orders", "totals", process, idle_seconds=5)
+    assert len(deliveries) > 100
+    assert database.execute("SELECT * FROM totals").fetchall() == [(0, 50), (1, 50)]
