@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use klamm_io::time;
+use klamm_io::{Monotonic, time};
 use klamm_protocol::messages::fetch_request::{FetchPartition, FetchRequest};
 use klamm_protocol::messages::fetch_response::{FetchResponse, PartitionData};
 use klamm_records::{Batch, Batches, DecompressionLimits, Record, TimestampType};
@@ -169,23 +169,30 @@ impl PartitionConsumer {
 
     /// Returns the buffered records, or waits up to `timeout` for new ones. Returns an empty list on timeout.
     pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<ConsumedRecord>, ClientError> {
+        let deadline = self.client.io().clock.monotonic().plus(timeout);
+        self.poll_until(deadline, deadline).await
+    }
+
+    /// Waits for records until `deadline`, but lets a lookup of leaders or offsets run until `lookup_deadline`. Unlike a
+    /// fetch, an interrupted lookup starts over.
+    pub(crate) async fn poll_until(
+        &mut self,
+        deadline: Monotonic,
+        lookup_deadline: Monotonic,
+    ) -> Result<Vec<ConsumedRecord>, ClientError> {
         let clock = self.client.io().clock.clone();
-        let deadline = clock.monotonic().plus(timeout);
         loop {
             if !self.ready.is_empty() {
                 return Ok(self.ready.drain(..).collect());
             }
-            let remaining = deadline.since(clock.monotonic());
-            let step = async {
-                self.resolve_positions().await?;
-                self.start_fetches();
-                let completed = self.fetches.next().await;
-                Ok(completed)
-            };
-            match time::timeout(remaining, step).await {
+            match time::timeout(lookup_deadline.since(clock.monotonic()), self.resolve_positions()).await {
                 Err(_) => return Ok(Vec::new()),
-                Ok(Err(error)) => return Err(error),
-                Ok(Ok(completed)) => self.handle_fetch_response(completed).await?,
+                Ok(resolved) => resolved?,
+            }
+            self.start_fetches();
+            match time::timeout(deadline.since(clock.monotonic()), self.fetches.next()).await {
+                Err(_) => return Ok(Vec::new()),
+                Ok(completed) => self.handle_fetch_response(completed).await?,
             }
         }
     }

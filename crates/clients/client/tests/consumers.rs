@@ -21,6 +21,8 @@ use klamm_types::{ErrorCode, Offset, Timestamp, TopicPartition};
 use crate::mock::{HOST, PORT, ReceivedRequest, TOPIC, TOPIC_ID, api_versions, coordinator, metadata};
 
 const END_OFFSET: i64 = 100;
+/// Exceeds the heartbeat interval, so a consumer whose heartbeats interrupt its lookups receives no records.
+const METADATA_DELAY: Duration = Duration::from_millis(300);
 const FETCH_DELAY: Duration = Duration::from_secs(2);
 
 /// Runs `scenario` with a client of the simulated broker. The `AtomicBool` passed to `scenario` controls whether Metadata
@@ -36,6 +38,8 @@ fn with_broker<F: Future>(scenario: impl FnOnce(Client, Arc<AtomicBool>) -> F) -
             async move {
                 if api == ApiKey::Fetch {
                     time::sleep(FETCH_DELAY).await;
+                } else if api == ApiKey::Metadata {
+                    time::sleep(METADATA_DELAY).await;
                 }
                 Some(response)
             }
@@ -76,7 +80,7 @@ fn heartbeat(request: &ConsumerGroupHeartbeatRequest) -> ConsumerGroupHeartbeatR
     };
     ConsumerGroupHeartbeatResponse {
         member_epoch: 1,
-        heartbeat_interval_ms: 1000,
+        heartbeat_interval_ms: 200,
         assignment: (request.member_epoch == 0).then_some(assignment),
         ..Default::default()
     }

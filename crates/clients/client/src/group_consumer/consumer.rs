@@ -86,6 +86,8 @@ impl GroupConsumer {
             let (partitions, ids) = self.resolve_assignment(&assignment).await?;
             let is_resolved = ids.len() == assignment.topic_partitions.len();
             if is_retry && self.positions.keys().eq(&partitions) {
+                // The lookup may have used up the interval, which would leave no time to fetch.
+                self.schedule_heartbeat();
                 return Ok(());
             }
             self.unresolved_assignment = (!is_resolved).then_some(assignment);

@@ -166,7 +166,11 @@ impl GroupConsumer {
                 continue;
             }
             let next = deadline.min(self.next_heartbeat);
-            let records = self.consumer.poll(next.since(clock.monotonic())).await?;
+            let lookup_deadline = match self.config.protocol {
+                GroupProtocol::Classic => next,
+                GroupProtocol::Consumer => deadline.min(self.next_heartbeat.plus(HEARTBEAT_DELAY_MAX)),
+            };
+            let records = self.consumer.poll_until(next, lookup_deadline).await?;
             self.initialize_positions(&records);
             if !records.is_empty() || clock.monotonic() >= deadline {
                 return Ok(records);
@@ -402,3 +406,7 @@ fn heartbeat_error(code: i16) -> ErrorCode {
         code => code,
     }
 }
+
+/// How long a lookup of leaders or offsets may delay a heartbeat. The coordinator can choose an interval that is shorter than a
+/// round trip, so a lookup that every heartbeat interrupted would never finish.
+pub(crate) const HEARTBEAT_DELAY_MAX: Duration = Duration::from_secs(3);

@@ -38,13 +38,14 @@ impl ShareConsumer {
             code => ClientError::check(code.0, response.error_message.as_deref())?,
         }
         self.member_epoch = response.member_epoch;
+        if let Some(assignment) = response.assignment.or_else(|| self.unresolved_assignment.clone()) {
+            self.apply_assignment(&assignment).await?;
+        }
+        // The interval starts after the assignment's metadata lookup, which could otherwise leave no time to fetch.
         let interval = u64::try_from(response.heartbeat_interval_ms).unwrap_or(0).max(1);
         let now = self.client.io().clock.monotonic();
         self.next_heartbeat = now.plus(Duration::from_millis(interval));
-        match response.assignment.or_else(|| self.unresolved_assignment.clone()) {
-            Some(assignment) => self.apply_assignment(&assignment).await,
-            None => Ok(()),
-        }
+        Ok(())
     }
 
     pub(super) async fn leave(&self) -> Result<(), ClientError> {

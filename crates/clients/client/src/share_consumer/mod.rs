@@ -21,6 +21,7 @@ use klamm_records::{Batches, DecompressionLimits};
 use klamm_types::{ErrorCode, TopicPartition};
 
 use self::session::{Acknowledgements, GAP, Session, TopicIdPartition};
+use crate::group_consumer::HEARTBEAT_DELAY_MAX;
 use crate::in_flight::InFlight;
 use crate::leader_cache::LeaderCache;
 use crate::{Client, ClientError, ConsumedRecord, Target};
@@ -151,22 +152,26 @@ impl ShareConsumer {
             if !self.ready.is_empty() {
                 return Ok(self.deliver());
             }
+            let lookup_deadline = deadline.min(self.next_heartbeat.plus(HEARTBEAT_DELAY_MAX));
+            match time::timeout(lookup_deadline.since(clock.monotonic()), self.refresh_leaders()).await {
+                Err(_) if clock.monotonic() >= deadline => return Ok(Vec::new()),
+                Err(_) => continue,
+                Ok(refreshed) => refreshed?,
+            }
             let next = deadline.min(self.next_heartbeat);
             let step = async {
-                self.refresh_leaders().await?;
                 self.send_requests();
                 if self.requests.is_empty() {
                     // There is nothing to fetch, because no assigned partition has a leader or no partition is assigned.
                     self.client.backoff().wait().await;
-                    return Ok(None);
+                    return None;
                 }
-                Ok(Some(self.requests.next().await))
+                Some(self.requests.next().await)
             };
             match time::timeout(next.since(clock.monotonic()), step).await {
                 Err(_) if clock.monotonic() >= deadline => return Ok(Vec::new()),
-                Err(_) | Ok(Ok(None)) => {}
-                Ok(Ok(Some(completed))) => self.handle_response(completed).await?,
-                Ok(Err(error)) => return Err(error),
+                Err(_) | Ok(None) => {}
+                Ok(Some(completed)) => self.handle_response(completed).await?,
             }
         }
     }
