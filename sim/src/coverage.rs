@@ -85,6 +85,9 @@ coverage! {
     RecoveryMeasured "starts whose reads were counted";
     SeveralCrashed "crashes of several nodes simultaneously";
     AllCrashed "crashes of all nodes simultaneously";
+    ClusterLostPower "power cuts of all nodes";
+    RackLostPower "power cuts of a rack";
+    RecordRescued "committed records that survived a power cut on only some replicas";
     Paused "process pauses";
     LookupsDelayed "periods of slow name lookups";
     ConnectionsForgotten "nodes whose connections a firewall dropped";

@@ -15,6 +15,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use crate::checkers::in_sync;
 use crate::durability::{Acks, Durability, DurabilityConfig, NodeStop, PermittedLosses, StopKind, Tick};
+use crate::power_cut::PowerCut;
 use crate::registrations::{self, Registration};
 use crate::topics::LiveTopic;
 use crate::value::ValueId;
@@ -134,6 +135,7 @@ pub struct Partition {
     pub cleaned: BTreeSet<i64>,
     /// Offsets that a power loss removed from the middle of some replica's log.
     pub holes: Vec<Range<i64>>,
+    pub power_cuts: Vec<PowerCut>,
 }
 
 impl History {
@@ -179,6 +181,7 @@ impl History {
             deletions: Vec::new(),
             cleaned: BTreeSet::new(),
             holes: Vec::new(),
+            power_cuts: Vec::new(),
         });
         key
     }

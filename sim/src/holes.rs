@@ -39,7 +39,7 @@ pub fn record(world: &World, disk: &SimDisk) {
     }
 }
 
-fn base_offset(segment: &Path) -> i64 {
+pub(crate) fn base_offset(segment: &Path) -> i64 {
     let name = segment.file_name().and_then(|name| FileName::parse(name.to_str()?));
     name.map_or(0, |name| name.offset.0)
 }

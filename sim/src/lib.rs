@@ -33,6 +33,7 @@ pub mod operator;
 pub mod outages;
 pub mod ownership;
 pub mod phase;
+pub mod power_cut;
 pub mod registrations;
 pub mod registry;
 pub mod runner;

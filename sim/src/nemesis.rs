@@ -19,6 +19,8 @@ pub enum FaultEvent {
     },
     /// Some or all nodes crash at the same time.
     SeveralCrash { is_all: bool, downtime: Duration },
+    /// All nodes, or those in the node's rack, lose power at the same time.
+    PowerCut { is_all: bool, downtime: Duration },
     /// The node's process is paused.
     Pause { duration: Duration },
     /// The network between nodes is partitioned.
@@ -79,6 +81,7 @@ pub fn draw(random: &SimRandom, faults: &Faults) -> FaultEvent {
         (faults.power_loss, power_loss),
         (faults.clean_stop, clean_stop),
         (faults.several_crash, several_crash),
+        (faults.power_loss && faults.is_cluster, power_cut),
         (faults.pause, pause),
         (faults.cut, node_partition),
         (faults.cut, node_partition),
@@ -131,6 +134,13 @@ fn draw_downtime(random: &SimRandom, faults: &Faults) -> Duration {
 fn several_crash(random: &SimRandom, faults: &Faults) -> FaultEvent {
     FaultEvent::SeveralCrash {
         is_all: random.one_in(2),
+        downtime: draw_downtime(random, faults),
+    }
+}
+
+fn power_cut(random: &SimRandom, faults: &Faults) -> FaultEvent {
+    FaultEvent::PowerCut {
+        is_all: !random.one_in(3),
         downtime: draw_downtime(random, faults),
     }
 }

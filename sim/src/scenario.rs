@@ -21,6 +21,7 @@ use crate::durability::StopKind;
 use crate::link::Link;
 use crate::nemesis::{self, FaultEvent};
 use crate::network_faults;
+use crate::power_cut;
 use crate::server::crashed;
 use crate::stale_copy::StaleCopy;
 use crate::swarm::Swarm;
@@ -218,6 +219,7 @@ impl Scenario {
                 self.crash_several(is_all, self.world.swarm.faults.power_loss, downtime)
                     .await;
             }
+            FaultEvent::PowerCut { is_all, downtime } => power_cut::inject(self, node, is_all, downtime).await,
             FaultEvent::Pause { duration } => self.pause(node, duration).await,
             FaultEvent::NodePartition { shape, duration } => {
                 self.partition_nodes(shape, node, duration, simulation).await

@@ -14,6 +14,7 @@ use klamm_types::{NodeId, Timestamp};
 
 use crate::group_intervals::GroupIntervals;
 use crate::operations::Operations;
+use crate::power_cut::RECOVERY_TIMEOUT;
 
 #[derive(Clone, Debug)]
 pub struct Swarm {
@@ -430,6 +431,10 @@ fn replication_properties(random: &SimRandom, brokers: usize) -> Vec<(&'static s
         ("broker.heartbeat.interval.ms", (session_ms / 4).to_string()),
         ("klamm.self.healing.silence.ms", SILENCE_TIMEOUT.as_millis().to_string()),
         ("klamm.self.healing.stall.ms", "3000".to_owned()),
+        (
+            "klamm.unclean.recovery.timeout.ms",
+            RECOVERY_TIMEOUT.as_millis().to_string(),
+        ),
         draw_property(random, "leader.imbalance.check.interval.seconds", 1, 10),
     ]
 }

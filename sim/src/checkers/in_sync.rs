@@ -2,7 +2,7 @@
 //!
 //! - The leader is in the ISR and has its own leader epoch.
 //! - Eligible leader replicas exist only while the ISR is below the minimum.
-//! - No replica is elected that may lack committed records.
+//! - No replica is elected that may lack committed records, unless every replica may.
 //! - All nodes agree on the registration.
 
 use crate::registrations::Registration;
@@ -50,5 +50,6 @@ fn check_transition(known: &Registration, next: &Registration, allows_unclean: b
     // A reassignment may elect a leader that joins the ISR in the same change.
     let is_reassigned = next.replicas != known.replicas;
     let is_unclean = follows && is_new_leader && !is_reassigned && !known.may_lead().contains(next.leader);
-    (is_unclean && !allows_unclean).then_some("the elected leader may lack committed records")
+    let has_complete_replica = !known.isr.union(known.elr).is_empty();
+    (is_unclean && has_complete_replica && !allows_unclean).then_some("the elected leader may lack committed records")
 }

@@ -29,6 +29,7 @@ pub mod replaced_leader;
 pub mod replicas;
 pub mod share_reset;
 pub mod skipped;
+pub mod surviving_records;
 pub mod transactions;
 pub mod unacknowledged;
 pub mod undeleted;
@@ -51,6 +52,7 @@ const HISTORY_CHECKERS: &[(&str, Checker)] = &[
     ("inconsistent offsets", inconsistent_offsets::check),
     ("duplicate", duplicate::check),
     ("lost write", lost_write::check),
+    ("surviving records", surviving_records::check),
     ("unacknowledged write", unacknowledged::check),
     ("replaced leader", replaced_leader::check),
     ("skipped", skipped::check),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use super::lost_write;
+use super::{lost_write, surviving_records};
 use crate::coverage::{Counters, Coverage};
 use crate::durability::{Acks, Durability, PermittedLosses, Tick};
 use crate::history::{Observation, Operation, Partition, PartitionKey, State};
@@ -135,6 +135,7 @@ impl<'a> PartitionHistory<'a> {
     /// Updates the coverage counters with the states that this partition reached.
     pub fn update_coverage(&self, counters: &Counters) {
         counters.add(Coverage::LogTruncated, lost_write::count_lost(self) as u64);
+        counters.add(Coverage::RecordRescued, surviving_records::count_rescued(self));
         counters.add(Coverage::UncleanElection, self.losses.unclean_elections_count() as u64);
         let acked: BTreeSet<ValueId> = self.facts.iter().filter(|f| f.is_acked).map(|f| f.value).collect();
         let mut survived = 0;

@@ -99,7 +99,8 @@ impl BrokerServer {
         let fetcher_threads = background.enter(|| start_replication(shared, &replicas, incarnation.id))?;
         let applied = start_applying_metadata(io, config, &replicas, updates.replicas, subscribers, background);
         start_lease(shared, &session, &applied);
-        let lifecycle = membership::register_broker(shared, &replicas, incarnation, &addresses, updates.lifecycle);
+        let updates = updates.lifecycle;
+        let lifecycle = membership::register_broker(shared, &replicas, incarnation, &addresses, updates, background);
         self_healing::start(shared, &replicas, &lifecycle, &threads, assignments);
         load_bar::show(&io.tasks, replicas.watch_loading(), lifecycle.watch());
         agent.inspect(|agent| agent.observe(&lifecycle, &replicas));

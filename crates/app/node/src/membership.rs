@@ -8,7 +8,7 @@ use klamm_config::{Endpoint, keys};
 use klamm_io::{Io, SocketAddr, ThreadHandle};
 use klamm_lifecycle::{
     AdvertisedListener, BrokerLifecycle, BrokerLifecycleConfig, BrokerSession, ControllerChannel,
-    ControllerChannelConfig, ControllerRegistrar, ControllerRegistrationConfig,
+    ControllerChannelConfig, ControllerRegistrar, ControllerRegistrationConfig, start_log_reporter,
 };
 use klamm_quorum::MetadataUpdate;
 use klamm_replica::ReplicaManager;
@@ -84,6 +84,7 @@ pub(crate) fn register_broker(
     incarnation: Incarnation,
     bound: &[(String, SocketAddr)],
     updates: mpsc::Receiver<MetadataUpdate>,
+    background: &ThreadHandle,
 ) -> BrokerLifecycle {
     let SharedServer { io, config, .. } = shared;
     let directories = replicas.directories();
@@ -99,7 +100,18 @@ pub(crate) fn register_broker(
         registration_timeout: config.duration(keys::INITIAL_BROKER_REGISTRATION_TIMEOUT_MS),
         directory_failure_timeout: config.duration(keys::LOG_DIR_FAILURE_TIMEOUT_MS),
         session: incarnation.session,
+        log_mailbox: Arc::default(),
     };
+    let channels = shared.broker_channels("log-reporter");
+    background.enter(|| {
+        start_log_reporter(
+            &lifecycle.log_mailbox,
+            replicas,
+            channels,
+            shared.metadata.clone(),
+            &io.tasks,
+        )
+    });
     // Retry a heartbeat for at most one heartbeat interval, because the next heartbeat supersedes it.
     let channel = controller_channel(shared, "heartbeat", lifecycle.heartbeat_interval);
     let directory_ids: Vec<(PathBuf, Uuid)> = directories

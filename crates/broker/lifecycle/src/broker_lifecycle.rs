@@ -95,6 +95,7 @@ struct Lifecycle {
     next_send_at: Monotonic,
     /// Whether the next request must be sent immediately, because the broker's state changed while a request was in flight.
     is_urgent: bool,
+    is_handover_pending: bool,
     registration_deadline: Monotonic,
     /// The reason why the broker is not registered yet.
     registration_failure: RegistrationFailure,
@@ -149,6 +150,7 @@ impl BrokerLifecycle {
             acknowledged_at: None,
             next_send_at: now,
             is_urgent: false,
+            is_handover_pending: false,
             stale_metadata_warnings: LogRateLimiter::new(),
         };
         let cancelled = scope.clone();
@@ -248,6 +250,7 @@ impl Lifecycle {
                 // Send a request immediately, because a new controller has this broker's registration but not its heartbeat
                 // state.
                 () = channel.wait_for_new_controller(&mut controller) => self.send_now(),
+                () = self.config.log_mailbox.wait_for_reports() => self.send_now(),
                 () = time::sleep_until(&*self.io.clock, wake_at) => {}
             }
         }
@@ -365,7 +368,8 @@ impl Lifecycle {
         }
         let is_urgent = broker_registration_tracker::has_entered_controlled_shutdown(&update.delta)
             || broker_registration_tracker::may_change_cordoned_directories(id, &update.delta);
-        if self.state == BrokerState::Running && is_urgent {
+        let expects_queries = self.is_ready_to_unfence && broker_registration_tracker::may_need_logs(&update.delta);
+        if (self.state == BrokerState::Running && is_urgent) || expects_queries {
             self.send_now();
         }
         if self.is_registered && broker_registration_tracker::needs_refresh(id, &update.delta) {
@@ -420,7 +424,7 @@ impl Lifecycle {
         } else {
             // Never retry immediately after a failure.
             self.is_urgent = false;
-            self.config.heartbeat_interval
+            self.take_heartbeat_delay()
         };
         self.next_send_at = self.io.clock.monotonic().plus(delay);
     }
@@ -473,9 +477,7 @@ impl Lifecycle {
                 if let Some(acknowledged_at) = acknowledged_at.filter(|_| !is_fenced(&response)) {
                     self.config.session.renew(acknowledged_at);
                 }
-                if let Some(timeout_ms) = heartbeat::read_session_timeout_ms(&response) {
-                    self.config.session.set_controller_timeout_ms(timeout_ms);
-                }
+                self.read_tagged_fields(&response);
                 self.advance(&response);
                 true
             }

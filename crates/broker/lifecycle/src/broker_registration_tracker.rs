@@ -41,6 +41,13 @@ pub(crate) fn has_entered_controlled_shutdown(delta: &MetadataDelta) -> bool {
     changed.any(|broker| broker.in_controlled_shutdown && !broker.is_fenced)
 }
 
+/// Returns whether the controller may have new queries for the logs of leaderless partitions, which only a heartbeat fetches.
+pub(crate) fn may_need_logs(delta: &MetadataDelta) -> bool {
+    let mut changed = delta.changed_partitions().filter_map(|change| change.after);
+    delta.image().topics.counts().offline > 0
+        && (delta.changed_brokers().next().is_some() || changed.any(|partition| !partition.has_leader()))
+}
+
 #[cfg(test)]
 mod tests {
     use klamm_metadata::{METADATA_VERSION, MetadataImage, MetadataVersion};

@@ -15,6 +15,8 @@ mod controller_registration;
 mod directory_assignments;
 mod fencing_check;
 mod large_packet_check;
+mod log_probe;
+mod log_reporter;
 mod msk_iam;
 mod node_properties;
 mod stored_names;
@@ -33,5 +35,6 @@ pub use controller_registration::{ControllerRegistrar, ControllerRegistrationCon
 pub use directory_assignments::DirectoryAssignments;
 pub use fencing_check::FencingCheck;
 pub use large_packet_check::LargePacketCheck;
+pub use log_reporter::{LogMailbox, start_log_reporter};
 pub use node_properties::{LocalSource, NodePropertiesError, read_node_properties, resolve_node_properties};
 pub use stored_names::{NameChange, retriable_config_error};

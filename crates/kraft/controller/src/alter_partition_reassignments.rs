@@ -130,7 +130,8 @@ impl Controller {
         let may_be_unclean = self.unclean_election_enabled(&topic.name);
         let replicas = reassignment::without(&partition.replicas, &partition.adding_replicas);
         let mut isr = reassignment::without(&partition.isr, &partition.adding_replicas);
-        if isr.is_empty() {
+        let is_unclean = isr.is_empty();
+        if is_unclean {
             let first = replicas.first().copied().ok_or_else(|| {
                 invalid("Invalid replica assignment: addingReplicas contains all replicas.".to_owned())
             })?;
@@ -152,6 +153,9 @@ impl Controller {
         change.replicas = replicas;
         change.removing.clear();
         change.adding.clear();
+        if is_unclean {
+            change.distrust_isr();
+        }
         Ok(change.build().map(MetadataRecord::PartitionChange))
     }
 

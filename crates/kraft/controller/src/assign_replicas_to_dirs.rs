@@ -39,6 +39,11 @@ impl Controller {
         if !self.version().supports_directory_assignment() {
             return reject(ErrorCode::UNSUPPORTED_VERSION);
         }
+        let sender = self.image().cluster.broker(NodeId(request.broker_id));
+        let is_alias = |id: Uuid| sender.is_some_and(|sender| sender.directories.contains(&id.offline_alias()));
+        if request.directories.iter().any(|directory| is_alias(directory.id)) {
+            self.sessions.arbiter.request_handover(now, NodeId(request.broker_id));
+        }
         let broker = self.check_broker_epoch(NodeId(request.broker_id), BrokerEpoch(request.broker_epoch));
         let broker = match broker {
             Ok(broker) => broker,

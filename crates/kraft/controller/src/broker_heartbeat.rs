@@ -6,12 +6,14 @@
 //! (KIP-858), and version 2 adds cordoned ones (KIP-1066).
 
 use klamm_healing::Heartbeat;
-use klamm_metadata::BrokerRegistration;
+use klamm_metadata::{BrokerRegistration, LogQuery};
 use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use klamm_protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 use klamm_protocol::messages::broker_registration_change_record::BrokerRegistrationChangeRecord;
-use klamm_protocol::private_tags::{FORCE_FENCING_TAG, SESSION_TIMEOUT_TAG, STALLED_DISK_TAG, STAY_DEMOTED_TAG};
+use klamm_protocol::private_tags::{
+    FORCE_FENCING_TAG, HANDOVER_PENDING_TAG, SESSION_TIMEOUT_TAG, STALLED_DISK_TAG, STAY_DEMOTED_TAG,
+};
 use klamm_types::{BrokerEpoch, ErrorCode, NodeId, Offset, Timestamp, Uuid};
 
 use crate::controller::Decision;
@@ -134,6 +136,23 @@ impl Controller {
             response
                 .unknown_tagged_fields
                 .push((SESSION_TIMEOUT_TAG, timeout.into()));
+        }
+        let queries = if response.is_fenced {
+            Vec::new()
+        } else {
+            self.log_reports.queries_for(broker.id, self.image())
+        };
+        if !queries.is_empty() {
+            response.unknown_tagged_fields.push(LogQuery::to_tagged_field(&queries));
+        }
+        if self
+            .sessions
+            .arbiter
+            .awaits_proof(now, broker.id, &self.image().cluster)
+        {
+            response
+                .unknown_tagged_fields
+                .push((HANDOVER_PENDING_TAG, Default::default()));
         }
         Ok((records, response, next))
     }

@@ -16,6 +16,7 @@ use klamm_types::{NodeId, Offset, Timestamp};
 
 use crate::deadline::Timers;
 use crate::delegation_tokens::DelegationTokens;
+use crate::log_reports::LogReports;
 use crate::lost_replica_candidates::LostReplicaCandidates;
 use crate::mutation_quotas::{MutationQuota, MutationQuotas};
 use crate::sessions::BrokerSessions;
@@ -37,6 +38,7 @@ pub struct Controller {
     mutation_quotas: MutationQuotas,
     tokens: DelegationTokens,
     lost_replica_candidates: LostReplicaCandidates,
+    pub(crate) log_reports: LogReports,
 }
 
 /// The state that results from replaying the records. Clones share all data.
@@ -74,6 +76,8 @@ pub struct ControllerConfig {
     pub rebalance_interval_ms: i64,
     /// `unclean.leader.election.interval.ms`
     pub unclean_election_interval_ms: i64,
+    /// `klamm.unclean.recovery.timeout.ms`
+    pub unclean_recovery_timeout_ms: i64,
     /// `num.partitions`
     pub default_partitions: i32,
     /// `default.replication.factor`
@@ -113,6 +117,7 @@ impl ControllerConfig {
                 0
             },
             unclean_election_interval_ms: node.get(keys::UNCLEAN_LEADER_ELECTION_INTERVAL_MS),
+            unclean_recovery_timeout_ms: node.get(keys::KLAMM_UNCLEAN_RECOVERY_TIMEOUT_MS).into(),
             default_partitions: node.get(keys::NUM_PARTITIONS),
             default_replication_factor: i16::try_from(node.get(keys::DEFAULT_REPLICATION_FACTOR)).unwrap_or(i16::MAX),
             delete_topic_enable: node.get(keys::DELETE_TOPIC_ENABLE),
@@ -135,6 +140,7 @@ impl Controller {
         let registered = image.cluster.brokers.keys().map(|id| (*id, Offset::ZERO));
         Self {
             lost_replica_candidates: LostReplicaCandidates::new(&image),
+            log_reports: LogReports::default(),
             tokens: DelegationTokens::new(&config, &image),
             sessions: BrokerSessions::new(&config),
             state: ReplayedState {
@@ -171,9 +177,15 @@ impl Controller {
         self.lost_replica_candidates.len()
     }
 
+    /// Returns the number of elections that wait for the logs of their replicas.
+    pub fn delayed_elections_count(&self) -> usize {
+        self.log_reports.waiting_since().len()
+    }
+
     /// Clears all sessions and timers after this node loses the quorum leadership.
     pub fn resign(&mut self) {
         self.sessions.clear();
+        self.log_reports = LogReports::default();
         self.timers = Timers::default();
     }
 
@@ -199,11 +211,15 @@ impl Controller {
             .observe(now, is_log_committed, &self.state.image.cluster);
         match &request.call {
             ControllerCall::BrokerHeartbeat(heartbeat) => {
+                self.log_reports.on_heartbeat(heartbeat, &self.state.image);
                 self.sessions.touch(now, heartbeat, &self.state.image.cluster)
             }
             ControllerCall::Activate(_) => {
                 self.sessions.start(now, &self.state.image.cluster);
                 self.timers = Timers::start(now, &self.config);
+                if self.config.unclean_recovery_timeout_ms > 0 {
+                    self.log_reports = LogReports::start(now, &self.state.image);
+                }
             }
             ControllerCall::ConnectivityChange(change) => {
                 self.sessions
@@ -238,7 +254,7 @@ impl Controller {
             ControllerCall::AlterPartition(request) => self.alter_partition(context, request),
             ControllerCall::AlterPartitionReassignments(request) => self.alter_partition_reassignments(request),
             ControllerCall::ListPartitionReassignments(request) => self.list_partition_reassignments(request),
-            ControllerCall::ElectLeaders(request) => self.elect_leaders(request),
+            ControllerCall::ElectLeaders(request) => self.elect_leaders(now, context, request),
             ControllerCall::AllocateProducerIds(request) => self.allocate_producer_ids(request),
             ControllerCall::UpdateFeatures(request) => self.update_features(context, request),
             ControllerCall::AssignReplicasToDirs(request) => self.assign_replicas_to_dirs(now, request),
@@ -307,6 +323,7 @@ impl Machine for Controller {
                 self.sessions.replay(record);
                 self.tokens.replay(record);
                 self.lost_replica_candidates.replay(record, &self.state.image);
+                self.log_reports.replay(record, &self.state.image);
             }
             Err(error) => drop(self.fault.get_or_insert((offset, error))),
         }
@@ -314,7 +331,8 @@ impl Machine for Controller {
 
     fn next_deadline(&self) -> Option<Timestamp> {
         let expiry = self.sessions.next_expiry(&self.image().cluster);
-        expiry.into_iter().chain(self.timers.next()).min()
+        let deadlines = [expiry, self.timers.next(), self.log_reports.next_review()];
+        deadlines.into_iter().flatten().min()
     }
 
     fn commit(&mut self, up_to: Offset) {
@@ -345,6 +363,7 @@ impl Machine for Controller {
             }
         }
         self.lost_replica_candidates = LostReplicaCandidates::new(&self.state.image);
+        self.log_reports.rebuild(&self.state.image);
         self.fault.take_if(|(fault_offset, _)| *fault_offset >= offset);
     }
 }

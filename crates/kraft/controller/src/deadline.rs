@@ -1,5 +1,5 @@
 //! The controller's periodic tasks: fencing brokers with expired sessions, preferred leader elections, unclean
-//! elections where enabled, removing expired delegation tokens, and writing no-op records to an idle log.
+//! elections where enabled, comparing logs, removing expired delegation tokens, and writing no-op records to an idle log.
 //!
 //! Each decision runs one task, so that every task sees the effects of the previous one. The deadline stays in the past
 //! until all due tasks have run.
@@ -15,7 +15,7 @@ use crate::controller::Decision;
 use crate::delegation_tokens::{DelegationTokens, REMOVALS_MAX};
 use crate::leadership::partitions_of;
 use crate::partition_change::Election;
-use crate::{Controller, ControllerConfig, ControllerEvent, ControllerResponse, Remedy};
+use crate::{Controller, ControllerConfig, ControllerEvent, ControllerResponse, Remedy, unclean_recovery};
 
 /// The next due times of the periodic tasks, other than broker session expiry.
 #[derive(Clone, Default)]
@@ -65,6 +65,7 @@ impl Controller {
             self.timers.rebalance_at = Some(next_round(now, &elections, self.config.rebalance_interval_ms));
             elections
         } else if is_due(self.timers.unclean_election_at) {
+            self.log_reports.request_review();
             let elections = self.run_elections(now, Election::Unclean);
             let interval_ms = self.config.unclean_election_interval_ms;
             self.timers.unclean_election_at = Some(next_round(now, &elections, interval_ms));
@@ -80,6 +81,8 @@ impl Controller {
         } else if is_due(self.timers.no_op_at) {
             self.timers.no_op_at = Some(now.plus_ms(self.config.idle_interval_ms));
             vec![MetadataRecord::NoOp(NoOpRecord::default())]
+        } else if is_due(self.log_reports.next_review()) {
+            return unclean_recovery::review(self, now);
         } else {
             Vec::new()
         };

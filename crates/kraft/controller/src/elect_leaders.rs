@@ -1,6 +1,6 @@
 //! ElectLeaders, versions 0 to 2: triggers a preferred leader election or, since version 1, an unclean one (KIP-183,
 //! KIP-460). A request without a partition list covers all partitions, and its response omits those that needed no
-//! election.
+//! election. An unclean election chooses the most complete log among the running replicas.
 
 use klamm_machine::Outcome;
 use klamm_metadata::TopicImage;
@@ -8,15 +8,31 @@ use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::elect_leaders_request::ElectLeadersRequest;
 use klamm_protocol::messages::elect_leaders_response::{ElectLeadersResponse, PartitionResult, ReplicaElectionResult};
 use klamm_protocol::messages::partition_change_record::PartitionChangeRecord;
-use klamm_types::{ErrorCode, NodeId, PartitionId};
+use klamm_types::{ErrorCode, NodeId, PartitionId, Timestamp};
 
 use crate::controller::Decision;
 use crate::error::code_and_message;
 use crate::partition_change::Election;
-use crate::{ApiError, Controller, ControllerResponse, RECORDS_PER_REQUEST_MAX};
+use crate::unclean_recovery::{Comparison, ElectionLog};
+use crate::{ApiError, Controller, ControllerResponse, RECORDS_PER_REQUEST_MAX, RequestContext};
+
+/// The elections of one request.
+struct Elections {
+    now: Timestamp,
+    election: Election,
+    records: Vec<MetadataRecord>,
+    log: ElectionLog,
+    /// Whether a running broker has not reported the log of one of the partitions yet.
+    awaits_logs: bool,
+}
 
 impl Controller {
-    pub(crate) fn elect_leaders(&self, request: ElectLeadersRequest) -> Decision {
+    pub(crate) fn elect_leaders(
+        &self,
+        now: Timestamp,
+        context: &RequestContext,
+        request: ElectLeadersRequest,
+    ) -> Decision {
         let election = match request.election_type {
             0 => Election::Preferred,
             1 => Election::Unclean,
@@ -25,31 +41,36 @@ impl Controller {
                 return reject(&request, &ApiError::new(ErrorCode::INVALID_REQUEST, message));
             }
         };
-        let mut records = Vec::new();
+        let mut elections = Elections {
+            now,
+            election,
+            records: Vec::new(),
+            log: ElectionLog::default(),
+            awaits_logs: false,
+        };
         let results = match &request.topic_partitions {
             Some(topics) => topics
                 .iter()
-                .map(|topic| self.elect_partitions(&topic.topic, &topic.partitions, election, &mut records))
+                .map(|topic| self.elect_partitions(&topic.topic, &topic.partitions, &mut elections))
                 .collect(),
-            None => self.elect_all(election, &mut records),
+            None => self.elect_all(&mut elections),
         };
-        if records.len() > RECORDS_PER_REQUEST_MAX {
+        if elections.records.len() > RECORDS_PER_REQUEST_MAX {
             return reject(&request, &ApiError::excessively_large());
+        }
+        if elections.awaits_logs && context.may_await_logs {
+            return Outcome::reply(ControllerResponse::AwaitingLogs);
         }
         let response = ElectLeadersResponse {
             replica_election_results: results,
             ..Default::default()
         };
-        Outcome::new(records, ControllerResponse::ElectLeaders(response))
+        let mut decision = Decision::new(elections.records, ControllerResponse::ElectLeaders(response));
+        decision.events = elections.log.into_events();
+        decision
     }
 
-    fn elect_partitions(
-        &self,
-        name: &str,
-        partitions: &[i32],
-        election: Election,
-        records: &mut Vec<MetadataRecord>,
-    ) -> ReplicaElectionResult {
+    fn elect_partitions(&self, name: &str, partitions: &[i32], elections: &mut Elections) -> ReplicaElectionResult {
         let topic = self.image().topics.get_by_name(name);
         let results = partitions.iter().map(|id| {
             let unknown = || {
@@ -58,8 +79,8 @@ impl Controller {
             };
             let elected = topic
                 .ok_or_else(unknown)
-                .and_then(|topic| self.elect(topic, PartitionId(*id), election));
-            result(*id, elected, records)
+                .and_then(|topic| self.elect(topic, PartitionId(*id), elections));
+            result(*id, elected, &mut elections.records)
         });
         ReplicaElectionResult {
             topic: name.to_owned(),
@@ -68,15 +89,15 @@ impl Controller {
         }
     }
 
-    fn elect_all(&self, election: Election, records: &mut Vec<MetadataRecord>) -> Vec<ReplicaElectionResult> {
+    fn elect_all(&self, elections: &mut Elections) -> Vec<ReplicaElectionResult> {
         let names = self.image().topics.by_name.iter();
         let topics = names.filter_map(|(_, id)| self.image().topics.get(*id));
         topics
             .map(|topic| {
                 let results = topic.partitions.keys().filter_map(|id| {
-                    let elected = self.elect(topic, *id, election);
+                    let elected = self.elect(topic, *id, elections);
                     let was_needed = !matches!(&elected, Err(e) if e.code == ErrorCode::ELECTION_NOT_NEEDED);
-                    was_needed.then(|| result(id.0, elected, records))
+                    was_needed.then(|| result(id.0, elected, &mut elections.records))
                 });
                 ReplicaElectionResult {
                     topic: topic.name.as_str().to_owned(),
@@ -91,8 +112,9 @@ impl Controller {
         &self,
         topic: &TopicImage,
         id: PartitionId,
-        election: Election,
+        elections: &mut Elections,
     ) -> Result<PartitionChangeRecord, ApiError> {
+        let election = elections.election;
         let partition = topic.partition(id).ok_or_else(|| {
             let message = format!("No such partition as {}-{id}", topic.name);
             ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, message)
@@ -106,6 +128,14 @@ impl Controller {
         };
         if is_unnecessary {
             return Err(ApiError::from_code(ErrorCode::ELECTION_NOT_NEEDED));
+        }
+        if election == Election::Unclean
+            && let Some(comparison) = Comparison::new(self, topic, id, election)
+        {
+            elections.awaits_logs |= !comparison.awaited_replicas(elections.now).is_empty();
+            return comparison
+                .elect(&mut elections.log)
+                .ok_or_else(|| ApiError::from_code(not_available));
         }
         let may_lead = |broker: NodeId| self.image().cluster.is_active(broker);
         let mut change = self.partition_change(&may_lead, topic, id, partition);

@@ -1,8 +1,10 @@
 //! The decisions that the controller reports for logging, because neither their records nor their responses explain them.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use klamm_healing::{Remedy, Symptom};
+use klamm_metadata::LogSummary;
 use klamm_types::NodeId;
 
 use crate::ApiError;
@@ -22,6 +24,22 @@ pub enum ControllerEvent {
         broker: NodeId,
         remedy: Remedy,
         symptom: Symptom,
+    },
+    /// Elections have started to wait for the logs of these brokers.
+    AwaitingLogs {
+        partitions: usize,
+        brokers: BTreeSet<NodeId>,
+    },
+    /// A leader was elected although no replica was known to be complete.
+    LogsCompared {
+        partition: String,
+        leader: NodeId,
+        logs: Vec<(NodeId, Option<LogSummary>)>,
+    },
+    /// Leaders were elected without the logs of these brokers.
+    ElectedWithoutLogs {
+        partitions: usize,
+        brokers: BTreeSet<NodeId>,
     },
 }
 
@@ -44,6 +62,33 @@ impl fmt::Display for ControllerEvent {
                 Remedy::Fence => write!(f, "Fencing broker {broker} because {symptom}."),
                 Remedy::Demote => write!(f, "Demoting broker {broker} because {symptom}."),
             },
+            Self::AwaitingLogs { partitions, brokers } => write!(
+                f,
+                "No replica of {partitions} partition(s) is known to be complete. Waiting for the logs of broker(s) {}.",
+                join(brokers)
+            ),
+            Self::LogsCompared {
+                partition,
+                leader,
+                logs,
+            } => {
+                let logs = logs.iter().map(|(replica, log)| match log {
+                    Some(log) => format!("broker {replica} {log}"),
+                    None => format!("broker {replica} did not report its log"),
+                });
+                write!(f, "Electing broker {leader} for {partition}: {}.", join(logs))
+            }
+            Self::ElectedWithoutLogs { partitions, brokers } => write!(
+                f,
+                "Elected leaders for {partitions} partition(s) without the logs of broker(s) {}, which may have more records. \
+                 When they return, run `klamm status` to see whether they have set records aside.",
+                join(brokers)
+            ),
         }
     }
+}
+
+fn join(items: impl IntoIterator<Item = impl ToString>) -> String {
+    let items: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
+    items.join(", ")
 }

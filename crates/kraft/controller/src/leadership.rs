@@ -108,7 +108,12 @@ impl Controller {
     ) -> Vec<MetadataRecord> {
         let broker = successor.id;
         if !self.image().features.elr_enabled() {
-            return self.change_isrs_containing(broker, BrokerEvent::Departure(broker));
+            let event = if was_clean {
+                BrokerEvent::Departure(broker)
+            } else {
+                BrokerEvent::UncleanRestart(successor)
+            };
+            return self.change_isrs_containing(broker, event);
         }
         if was_clean {
             // Even after a clean shutdown, a replica is lost if its directory is missing from the new registration.
@@ -295,9 +300,7 @@ impl Controller {
         let cluster = &self.image().cluster;
         let may_lead = |broker: NodeId| event.allows_leader(broker, cluster);
         let mut change = self.partition_change(&may_lead, topic, id, partition);
-        if self.unclean_election_enabled(&topic.name) && !self.has_disconnected_candidate(partition) {
-            change.election = Election::Unclean;
-        }
+        change.election = self.automatic_election(topic, partition);
         match event {
             BrokerEvent::Departure(affected) => change.isr.retain(|replica| *replica != affected),
             BrokerEvent::UncleanRestart(&BrokerRegistration { id: affected, .. })
@@ -306,10 +309,23 @@ impl Controller {
                 change.lost = matches!(event, BrokerEvent::ReplicaLoss(_)).then_some(affected);
                 change.isr.retain(|replica| *replica != affected);
                 change.ineligible = Some(affected);
+                // Without ELR, the last member stays in the ISR.
+                if !self.image().features.elr_enabled() && *partition.isr == [affected] {
+                    change.distrust_isr();
+                }
             }
             BrokerEvent::Restart(_) | BrokerEvent::Unfencing(_) => {}
         }
         change.build().map(MetadataRecord::PartitionChange)
+    }
+
+    /// Returns the type of election that a partition gets without an operator's request.
+    pub(crate) fn automatic_election(&self, topic: &TopicImage, partition: &PartitionRegistration) -> Election {
+        if self.unclean_election_enabled(&topic.name) && !self.has_disconnected_candidate(partition) {
+            Election::Unclean
+        } else {
+            Election::Online
+        }
     }
 
     /// Returns whether a replica in the ISR, ELR or last known ELR has only lost its connection and may return soon. Until
@@ -335,6 +351,7 @@ impl Controller {
             may_lead,
             stale_brokers: self.sessions.stale_brokers(),
             avoided_brokers: self.sessions.avoided_brokers(),
+            log_reports: &self.log_reports,
         };
         PartitionChange::new(rules, topic.id, id, partition, self.effective_min_isr(topic))
     }

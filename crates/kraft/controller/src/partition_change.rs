@@ -10,6 +10,7 @@ use klamm_metadata::{ClusterImage, LeaderRecoveryState, MetadataVersion, Partiti
 use klamm_protocol::messages::partition_change_record::PartitionChangeRecord;
 use klamm_types::{NodeId, PartitionId, Uuid};
 
+use crate::log_reports::LogReports;
 use crate::lost_replica_candidates::recorded_candidate;
 use crate::reassignment;
 
@@ -37,6 +38,7 @@ pub(crate) struct ChangeRules<'a> {
     pub(crate) stale_brokers: &'a BTreeSet<NodeId>,
     /// Brokers that followers cannot connect to, or whose disk is stalled. Elections prefer them only to stale brokers.
     pub(crate) avoided_brokers: &'a BTreeSet<NodeId>,
+    pub(crate) log_reports: &'a LogReports,
 }
 
 pub(crate) struct PartitionChange<'a> {
@@ -60,6 +62,9 @@ pub(crate) struct PartitionChange<'a> {
     pub(crate) lost: Option<NodeId>,
     /// A replica that has moved to another log directory, and the ID of the new directory.
     pub(crate) directory: Option<(NodeId, Uuid)>,
+    /// The winner of a comparison of the logs. Without it, a replica that may lack committed records is elected only if its log
+    /// cannot be queried.
+    pub(crate) compared_leader: Option<NodeId>,
     elr: Vec<NodeId>,
 }
 
@@ -94,6 +99,7 @@ impl<'a> PartitionChange<'a> {
             emptied: None,
             lost: None,
             directory: None,
+            compared_leader: None,
             elr: partition.elr.to_vec(),
         }
     }
@@ -119,6 +125,27 @@ impl<'a> PartitionChange<'a> {
             record.leader_recovery_state = self.leader_recovery_state.value();
         }
         (record != unchanged).then_some(record)
+    }
+
+    /// Returns the replica that Kafka would elect, if another replica may have more committed records.
+    pub(crate) fn unverified_leader(mut self) -> Option<NodeId> {
+        self.complete_reassignment();
+        self.compute_elr();
+        let elected = self.choose_leader();
+        self.is_unverified(&elected).then_some(elected.leader)
+    }
+
+    /// Records that the only member of the ISR may lack committed records, so that its election compares the logs.
+    pub(crate) fn distrust_isr(&mut self) {
+        if self.rules.log_reports.is_enabled() && self.replicas.len() > 1 {
+            self.leader_recovery_state = LeaderRecoveryState::Recovering;
+        }
+    }
+
+    fn is_unverified(&self, elected: &ElectionResult) -> bool {
+        let is_distrusted =
+            self.leader_recovery_state == LeaderRecoveryState::Recovering && self.isr == [elected.leader];
+        (elected.is_unclean || is_distrusted) && elected.leader != self.partition.leader && self.replicas.len() > 1
     }
 
     fn complete_reassignment(&mut self) {
@@ -159,7 +186,17 @@ impl<'a> PartitionChange<'a> {
     }
 
     fn elect(&mut self, record: &mut PartitionChangeRecord) {
-        let elected = self.choose_leader();
+        let mut elected = self.choose_leader();
+        if let Some(leader) = self.compared_leader {
+            elected.is_unclean |= leader != elected.leader;
+            elected.leader = leader;
+        } else if self.is_unverified(&elected) && self.rules.log_reports.can_query(elected.leader) {
+            elected.is_unclean = false;
+            elected.leader = NodeId::NONE;
+        }
+        if !elected.is_unclean && self.is_unverified(&elected) {
+            self.leader_recovery_state = LeaderRecoveryState::Recovered;
+        }
         if elected.leader == self.partition.leader {
             return;
         }
@@ -171,7 +208,8 @@ impl<'a> PartitionChange<'a> {
         if elected.is_unclean {
             // After an unclean election, the new leader's log is authoritative and the ISR contains only the leader.
             record.isr = Some(vec![elected.leader.0]);
-            if self.partition.leader_recovery_state != LeaderRecoveryState::Recovering {
+            if self.partition.leader_recovery_state != LeaderRecoveryState::Recovering || self.compared_leader.is_some()
+            {
                 record.leader_recovery_state = LeaderRecoveryState::Recovering.value();
             }
         }
@@ -280,7 +318,7 @@ impl<'a> PartitionChange<'a> {
         in_sync && self.is_acceptable(replica)
     }
 
-    fn is_acceptable(&self, replica: NodeId) -> bool {
+    pub(crate) fn is_acceptable(&self, replica: NodeId) -> bool {
         if !(self.rules.may_lead)(replica) {
             return false;
         }

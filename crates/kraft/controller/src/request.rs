@@ -68,6 +68,8 @@ pub struct RequestContext {
     pub voters: Vec<NodeId>,
     /// The seed for random choices, such as topic IDs and replica placement. Set by the driver.
     pub seed: u64,
+    /// Whether the response may be [`ControllerResponse::AwaitingLogs`]. Set by the driver.
+    pub may_await_logs: bool,
 }
 
 /// A change in the connectivity between another node and this controller.
@@ -81,6 +83,8 @@ pub struct ConnectivityChange {
 pub enum Connectivity {
     /// The node has reconnected after having no connection.
     Connected,
+    /// The node has opened a further connection. After a power loss, its earlier ones still seem to be open.
+    ConnectionAdded,
     /// The node or the network has closed the node's last connection.
     Disconnected,
     /// Nothing listens on the node's controller endpoint. For a combined node, this means that its broker is also down.
@@ -112,6 +116,8 @@ macro_rules! calls {
             Activate,
             Deadline,
             ConnectivityChange,
+            /// An unclean election lacks the logs of running brokers, so the driver repeats the request.
+            AwaitingLogs,
         }
 
         $(
@@ -180,6 +186,7 @@ impl RequestContext {
             kraft_version: 0,
             voters: Vec::new(),
             seed: 0,
+            may_await_logs: false,
         }
     }
 

@@ -57,6 +57,8 @@ struct Session {
     is_fenced_by_disconnect: bool,
     /// Whether the broker was demoted instead of being fenced early, and has sent no heartbeat since.
     is_demoted: bool,
+    /// Whether the last heartbeat came from a fenced broker that was not ready to be unfenced.
+    is_starting: bool,
 }
 
 impl Session {
@@ -69,6 +71,7 @@ impl Session {
             ignore_disconnects_until: None,
             is_fenced_by_disconnect: false,
             is_demoted: false,
+            is_starting: false,
         }
     }
 
@@ -93,7 +96,7 @@ impl Session {
 
     fn on_connectivity_change(&mut self, now: Timestamp, connectivity: Connectivity, grace_ms: i64, is_fenced: bool) {
         match connectivity {
-            Connectivity::Fetching | Connectivity::Replaced => {}
+            Connectivity::Fetching | Connectivity::Replaced | Connectivity::ConnectionAdded => {}
             // Keep `disconnect_expiry` until the next heartbeat, because it shows why the broker was fenced.
             Connectivity::Connected if is_fenced => {}
             // The connection may come from a new process of the broker, so the old incarnation still counts as
@@ -176,7 +179,9 @@ impl BrokerSessions {
         }
         let session = self.sessions.entry(incarnation);
         let is_fenced = unfenced(cluster, broker, incarnation.1).is_none();
-        session.or_insert_with(|| Session::new(now)).touch(now, is_fenced);
+        let session = session.or_insert_with(|| Session::new(now));
+        session.touch(now, is_fenced);
+        session.is_starting = is_fenced && heartbeat.want_fence && !heartbeat.want_shut_down;
         self.metadata_offsets
             .insert(broker, Offset(heartbeat.current_metadata_offset));
         // A broker also requests fencing while it starts up. A starting broker is already fenced, so its request does not
@@ -206,7 +211,8 @@ impl BrokerSessions {
         match change.connectivity {
             Connectivity::Fetching => self.arbiter.on_fetch(now, broker.id),
             Connectivity::Replaced => self.arbiter.on_replaced(broker.id),
-            Connectivity::Connected | Connectivity::Disconnected | Connectivity::Unreachable => {}
+            Connectivity::Connected | Connectivity::ConnectionAdded => self.arbiter.on_connection(broker.id),
+            Connectivity::Disconnected | Connectivity::Unreachable => self.arbiter.on_disconnect(broker.id),
         }
         let grace_ms = match change.connectivity {
             // Skip the failure detection grace period, because the voters already waited for that period before they
@@ -224,6 +230,12 @@ impl BrokerSessions {
     pub(crate) fn is_valid(&self, now: Timestamp, broker: NodeId, epoch: BrokerEpoch) -> bool {
         let session = self.sessions.get(&(broker, epoch));
         session.is_some_and(|session| !session.is_disconnected && now < session.expires_at(self.timeout_ms))
+    }
+
+    /// Returns whether the broker is running but not ready to be unfenced, for example because it is recovering its logs.
+    pub(crate) fn is_starting(&self, now: Timestamp, broker: &BrokerRegistration) -> bool {
+        let session = self.sessions.get(&(broker.id, broker.epoch));
+        session.is_some_and(|session| session.is_starting) && self.is_valid(now, broker.id, broker.epoch)
     }
 
     /// Returns whether the session expired through missed heartbeats rather than a lost connection.

@@ -366,6 +366,9 @@ fn the_first_of_two_lost_replicas_to_start_is_elected() {
             assign(&mut cluster, broker, directory(broker));
             assert!(!cluster.heartbeat(broker).is_fenced);
         }
+        // The heartbeat shows that the broker reports no logs.
+        cluster.heartbeat(order[0]);
+        crate::connections::advance(&mut cluster, 0);
         assert_eq!(leader(&cluster), NodeId(order[0]));
     }
 }

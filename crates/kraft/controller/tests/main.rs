@@ -18,4 +18,5 @@ mod scram;
 mod self_healing;
 mod topic_policy;
 mod topics;
+mod unclean_recovery;
 mod unregistration;

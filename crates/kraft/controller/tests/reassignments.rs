@@ -145,6 +145,8 @@ fn a_replica_added_by_a_canceled_reassignment_is_not_elected() {
     let rejected = reassign(&mut cluster, None, true);
     assert!(rejected.ends_with("require an unclean leader election."), "{rejected}");
     cluster.restart_with("min.insync.replicas=2\nunclean.leader.election.enable=true\n");
+    // The heartbeat shows that the broker reports no logs.
+    cluster.heartbeat(2);
     assert_eq!(reassign(&mut cluster, None, true), "NONE");
     let canceled = cluster.partitions("t").remove(0);
     assert!(

@@ -5,7 +5,7 @@ use klamm_controller::Connectivity;
 use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use klamm_protocol::private_tags::{STALLED_DISK_TAG, STAY_DEMOTED_TAG};
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, directory};
 use crate::connections::{advance, is_fenced, report_connectivity};
 
 /// Advances time while these Klamm brokers fetch and send heartbeats.
@@ -181,6 +181,33 @@ fn a_leader_does_not_hand_over_to_brokers_that_may_have_crashed() {
         run(&mut cluster, 500, &[2, 3]);
         cluster.request(request);
         assert!(!leads(&cluster, 1, "t"), "{is_new_controller} {is_stale}");
+    }
+}
+
+#[test]
+fn a_handover_needs_a_sign_of_life_from_the_registered_process_after_the_request() {
+    for (is_hung_disk, has_restarted) in [(false, false), (false, true), (true, false), (true, true)] {
+        let mut cluster = start(&[1, 2], "");
+        cluster.create("t", 2, 2);
+        let hands_over = |cluster: &mut Cluster| {
+            advance(cluster, 100);
+            if is_hung_disk {
+                for partition in 0..2 {
+                    cluster.request(cluster.assign_request(1, partition, directory(1).offline_alias()));
+                }
+            } else {
+                request_fencing(cluster, 1);
+            }
+            !leads(cluster, 1, "t")
+        };
+        assert!(!hands_over(&mut cluster), "broker 2 may have lost power 100 ms ago");
+        if has_restarted {
+            report_connectivity(&mut cluster, 2, Connectivity::ConnectionAdded);
+        }
+        report_connectivity(&mut cluster, 2, Connectivity::Fetching);
+        assert_eq!(hands_over(&mut cluster), !has_restarted);
+        cluster.heartbeat(2);
+        assert!(hands_over(&mut cluster));
     }
 }
 

@@ -80,6 +80,12 @@ struct BrokerHistory {
     unreachable_at: Option<Timestamp>,
     /// The last time at which the broker reported a stalled disk.
     disk_stalled_at: Option<Timestamp>,
+    /// The last time at which the registered process was certainly running.
+    proven_at: Option<Timestamp>,
+    /// Whether the node has opened no connection since its last heartbeat, so that its fetches come from the registered process.
+    has_proven_connections: bool,
+    /// The time since which the other brokers must have proven that they are running, before they replace this broker.
+    handover_requested_at: Option<Timestamp>,
 }
 
 impl BrokerHistory {
@@ -148,7 +154,46 @@ impl Arbiter {
     /// Records a metadata fetch by a Klamm broker.
     pub fn on_fetch(&mut self, now: Timestamp, broker: NodeId) {
         let is_monitored = self.is_enabled && broker != self.own_id;
-        self.record_contact(now, broker).is_monitored = is_monitored;
+        let health = self.record_contact(now, broker);
+        health.is_monitored = is_monitored;
+        if health.has_proven_connections {
+            health.proven_at = Some(now);
+        }
+    }
+
+    /// Records a new connection, which can come from a restarted process that has not registered yet.
+    pub fn on_connection(&mut self, broker: NodeId) {
+        self.brokers.entry(broker).or_default().has_proven_connections = false;
+    }
+
+    pub fn on_disconnect(&mut self, broker: NodeId) {
+        self.brokers.entry(broker).or_default().proven_at = None;
+    }
+
+    /// Records that leaderships should move away from a running broker. Its repeated requests share one proof until that expires.
+    pub fn request_handover(&mut self, now: Timestamp, broker: NodeId) {
+        let requested_at = &mut self.brokers.entry(broker).or_default().handover_requested_at;
+        if !is_within(*requested_at, HANDOVER_PROOF_MS, now) {
+            *requested_at = Some(now);
+        }
+    }
+
+    /// Returns whether the broker has requested a handover, and another broker has not proven since that it is running.
+    pub fn awaits_proof(&self, now: Timestamp, broker: NodeId, cluster: &ClusterImage) -> bool {
+        let requested_at = self
+            .brokers
+            .get(&broker)
+            .and_then(|health| health.handover_requested_at);
+        let is_proven = |id: NodeId| {
+            id == self.own_id
+                || self
+                    .brokers
+                    .get(&id)
+                    .is_some_and(|health| health.proven_at >= requested_at)
+        };
+        self.is_enabled
+            && is_within(requested_at, HANDOVER_PROOF_MS, now)
+            && unfenced_ids(cluster).any(|id| id != broker && !is_proven(id))
     }
 
     /// Starts monitoring the broker of the previous active controller, which may never contact this controller.
@@ -164,6 +209,8 @@ impl Arbiter {
         let is_unreachable = self.is_enabled && heartbeat.is_demoted;
         let is_lagging = self.brokers.values().any(is_ahead);
         let health = self.record_contact(now, heartbeat.broker);
+        health.proven_at = Some(now);
+        health.has_proven_connections = true;
         let previous = health.heartbeat.replace((now, offset));
         let advanced_since = previous.filter(|(_, before)| *before < offset).map(|(at, _)| at);
         health.advanced_since = advanced_since.or(health.advanced_since);
@@ -179,6 +226,9 @@ impl Arbiter {
         if health.has_open_incident {
             health.probation.extend(to_duration(now));
             health.has_open_incident = health.requests_fencing || is_stalled;
+        }
+        if !is_fenced && (heartbeat.wants_fence || self.metadata_stall(heartbeat.broker).is_some()) {
+            self.request_handover(now, heartbeat.broker);
         }
     }
 
@@ -321,13 +371,14 @@ impl Arbiter {
     }
 
     /// Returns whether another unfenced broker may have crashed. It may then have lost records, and must not replace `broker` as
-    /// a leader. A metadata fetch alone proves nothing, because it can come from a restarted process that has not registered yet.
+    /// a leader. Call [`Self::request_handover`] first.
     pub fn may_have_crashed_peer(&self, now: Timestamp, broker: NodeId, cluster: &ClusterImage) -> bool {
         let is_running = |id: NodeId| {
             let heartbeat = self.brokers.get(&id).and_then(|health| health.heartbeat);
             self.is_responsive(now, id) && is_within(heartbeat.map(|(at, _)| at), HEARTBEAT_GAP_MS_MAX, now)
         };
-        self.is_enabled && unfenced_ids(cluster).any(|id| id != broker && !is_running(id))
+        let has_silent_peer = unfenced_ids(cluster).any(|id| id != broker && !is_running(id));
+        (self.is_enabled && has_silent_peer) || self.awaits_proof(now, broker, cluster)
     }
 
     fn are_most_responsive(&self, now: Timestamp, cluster: &ClusterImage) -> bool {
@@ -395,6 +446,8 @@ const FETCH_INTERVAL_MS: i64 = 500;
 const FETCH_GAP_MS_MAX: i64 = 1_200;
 /// Slightly more than the default `broker.heartbeat.interval.ms`, and less than the silence timeout.
 const HEARTBEAT_GAP_MS_MAX: i64 = 2_300;
+/// Long enough for the next heartbeat of a Kafka broker, and for the repetition of the request.
+const HANDOVER_PROOF_MS: i64 = 3_500;
 /// A longer gap between two decisions shows that the controller was starved, because each metadata fetch is a decision.
 const OBSERVATION_GAP_MS_MAX: i64 = 1_000;
 /// The time that a follower may need after its last report of a stalled disk: one heartbeat interval, and then to catch up.

@@ -5,7 +5,9 @@
 //! on top of an image and tracks the changes. A [`MetadataLoader`] wraps the delta and buffers metadata transactions
 //! until they end (KIP-868). [`MetadataImage::records`] converts an image back into the records of a snapshot.
 //!
-//! This crate makes no decisions, reads no clock and does no file I/O.
+//! A [`LogRanking`] compares the replicas of a leaderless partition, for the controller and the tools alike.
+//!
+//! This crate reads no clock and does no file I/O.
 
 mod client;
 mod cluster;
@@ -15,6 +17,8 @@ mod error;
 mod feature;
 mod image;
 mod loader;
+mod log_query;
+mod log_summary;
 mod node_list;
 mod partition;
 mod quota_limits;
@@ -32,6 +36,8 @@ pub use feature::{
 };
 pub use image::{FeaturesImage, MetadataImage};
 pub use loader::MetadataLoader;
+pub use log_query::{LogQuery, LogReport};
+pub use log_summary::{LogRanking, LogSummary};
 pub use node_list::{NodeList, UsuallyEmptyNodeList};
 pub use partition::{LeaderRecoveryState, PartitionRegistration};
 pub use quota_limits::{QuotaId, QuotaLimits};

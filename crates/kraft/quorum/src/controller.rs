@@ -11,7 +11,7 @@ use klamm_controller::{
     Activation, Connectivity, ConnectivityChange, Controller, ControllerCall, ControllerConfig, ControllerRequest,
     ControllerResponse, RequestContext,
 };
-use klamm_io::metrics::{Counter, Gauge};
+use klamm_io::metrics::Counter;
 use klamm_io::{Clock, Io, Monotonic, SteadyClock, TaskKind, Tasks, time, watch};
 use klamm_machine::Machine;
 use klamm_protocol::MetadataRecord;
@@ -22,11 +22,12 @@ use tokio::sync::{mpsc, oneshot};
 use tracing::{error, info};
 
 use crate::crash_check::is_listening;
+use crate::election_wait;
 use crate::error::QuorumError;
 use crate::failover_log::FailoverLog;
 use crate::handle::{Append, QuorumHandle};
 use crate::metadata_reader::{CommittedData, MetadataReader};
-use crate::metrics::{LOST_REPLICA_CANDIDATES, UNCLEAN_ELECTIONS, count_unclean_elections};
+use crate::metrics::{ElectionGauges, UNCLEAN_ELECTIONS, count_unclean_elections};
 use crate::records::metadata_batch::encode_record;
 use crate::registration_log::RegistrationLog;
 use crate::status::QuorumStatus;
@@ -54,7 +55,8 @@ pub enum ControllerError {
     InvalidRecords,
 }
 
-type ReplySender = oneshot::Sender<Result<ControllerResponse, ControllerError>>;
+type CallResult = Result<ControllerResponse, ControllerError>;
+type ReplySender = oneshot::Sender<CallResult>;
 
 #[derive(Debug)]
 struct Call {
@@ -96,7 +98,7 @@ struct Driver {
     registration_log: RegistrationLog,
     failover_log: FailoverLog,
     clock: SteadyClock,
-    lost_replica_candidates: Gauge,
+    election_gauges: ElectionGauges,
     unclean_elections: Counter,
 }
 
@@ -154,7 +156,7 @@ impl ControllerHandle {
             registration_log: RegistrationLog::default(),
             failover_log: FailoverLog::new(&io.metrics),
             clock: SteadyClock::new(&*io.clock),
-            lost_replica_candidates: io.metrics.gauge(&LOST_REPLICA_CANDIDATES, Vec::new()),
+            election_gauges: ElectionGauges::new(&io.metrics),
             unclean_elections: io.metrics.counter(&UNCLEAN_ELECTIONS, Vec::new()),
         };
         let klamm_leader = driver.klamm_leader.clone();
@@ -173,11 +175,15 @@ impl ControllerHandle {
 
     /// Submits a request and waits until its result is committed. Also waits while the queue is full.
     pub async fn call(&self, request: ControllerRequest) -> Result<ControllerResponse, ControllerError> {
+        match request.call {
+            ControllerCall::ElectLeaders(_) => Box::pin(election_wait::elect(self, &*self.clock, request)).await,
+            _ => self.submit(request, self.clock.monotonic()).await,
+        }
+    }
+
+    pub(crate) async fn submit(&self, request: ControllerRequest, received_at: Monotonic) -> CallResult {
         let (reply, receiver) = oneshot::channel();
-        let deadline = request
-            .call
-            .client_timeout()
-            .map(|timeout| self.clock.monotonic().plus(timeout));
+        let deadline = request.call.client_timeout().map(|timeout| received_at.plus(timeout));
         let sent = self
             .calls
             .send(Call {
@@ -209,7 +215,7 @@ impl ControllerHandle {
 impl Driver {
     async fn run(mut self, scope: &Tasks) -> Result<(), QuorumError> {
         loop {
-            self.update_metrics();
+            self.election_gauges.update(&self.controller);
             let can_decide = self.can_decide();
             let deadline = self.deadline();
             let clock = self.io.clock.clone();
@@ -230,12 +236,6 @@ impl Driver {
         }
         self.step_down();
         Ok(())
-    }
-
-    fn update_metrics(&self) {
-        let count = self.controller.lost_replica_candidates_count();
-        self.lost_replica_candidates
-            .set(i64::try_from(count).unwrap_or(i64::MAX));
     }
 
     /// Returns whether the controller may take requests from its queue. A standby always takes requests, in order to reject

@@ -22,6 +22,10 @@ impl FailoverLog {
         for event in events {
             match event {
                 ControllerEvent::RegistrationRejected { .. } => {}
+                ControllerEvent::AwaitingLogs { .. } | ControllerEvent::LogsCompared { .. } => {
+                    tracing::info!(target: TARGET, "{event}")
+                }
+                ControllerEvent::ElectedWithoutLogs { .. } => tracing::warn!(target: TARGET, "{event}"),
                 ControllerEvent::EarlyFailover {
                     symptom: Symptom::Disconnected,
                     ..

@@ -15,6 +15,7 @@ mod change_log;
 mod config;
 mod controller;
 mod crash_check;
+mod election_wait;
 mod error;
 mod failover_log;
 mod format;

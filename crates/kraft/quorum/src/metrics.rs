@@ -3,10 +3,35 @@
 use std::sync::Arc;
 
 use klamm_client::ConnectionCounters;
+use klamm_controller::Controller;
 use klamm_io::Metrics;
-use klamm_io::metrics::Metric;
+use klamm_io::metrics::{Gauge, Metric};
 use klamm_metadata::LeaderRecoveryState;
 use klamm_protocol::MetadataRecord;
+
+/// The gauges for the partitions that wait for an election.
+pub(crate) struct ElectionGauges {
+    lost_replica_candidates: Gauge,
+    delayed_elections: Gauge,
+}
+
+impl ElectionGauges {
+    pub(crate) fn new(metrics: &Metrics) -> Self {
+        Self {
+            lost_replica_candidates: metrics.gauge(&LOST_REPLICA_CANDIDATES, Vec::new()),
+            delayed_elections: metrics.gauge(&DELAYED_ELECTIONS, Vec::new()),
+        }
+    }
+
+    pub(crate) fn update(&self, controller: &Controller) {
+        let set = |gauge: &Gauge, count: usize| gauge.set(i64::try_from(count).unwrap_or(i64::MAX));
+        set(
+            &self.lost_replica_candidates,
+            controller.lost_replica_candidates_count(),
+        );
+        set(&self.delayed_elections, controller.delayed_elections_count());
+    }
+}
 
 /// Returns the counters for this node's connections to the other quorum nodes.
 pub(crate) fn channel_counters(metrics: &Metrics) -> Arc<ConnectionCounters> {
@@ -23,7 +48,7 @@ pub(crate) fn channel_counters(metrics: &Metrics) -> Arc<ConnectionCounters> {
 pub(crate) fn count_unclean_elections(records: &[MetadataRecord]) -> u64 {
     let recovering = LeaderRecoveryState::Recovering.value();
     let is_unclean = |record: &&MetadataRecord| match record {
-        MetadataRecord::PartitionChange(change) => change.leader_recovery_state == recovering,
+        MetadataRecord::PartitionChange(change) => change.leader >= 0 && change.leader_recovery_state == recovering,
         _ => false,
     };
     records.iter().filter(is_unclean).count() as u64
@@ -38,6 +63,8 @@ macro_rules! metrics {
 metrics! {
     LOST_REPLICA_CANDIDATES "klamm_controller_lost_replica_candidates" None,
         "Leaderless partitions with a damaged replica that the controller will elect if no intact eligible replica remains";
+    DELAYED_ELECTIONS "klamm_controller_delayed_elections" None,
+        "Leaderless partitions whose election waits for replicas to report their logs";
     SELF_HEALING_ACTIONS "klamm_controller_self_healing_actions_total" None,
         "Times that this controller fenced or demoted a broker that was silent, had stale metadata or could not lead";
     UNCLEAN_ELECTIONS "kafka_controller_controllerstats_uncleanleaderelections_total"

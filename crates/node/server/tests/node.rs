@@ -313,6 +313,7 @@ fn start_lifecycle(
 
 fn lifecycle_config(io: &Io, session: BrokerSession) -> BrokerLifecycleConfig {
     BrokerLifecycleConfig {
+        log_mailbox: Default::default(),
         node_id: NodeId(1),
         cluster_id: CLUSTER_ID.to_owned(),
         incarnation_id: io.random.uuid(),

@@ -25,6 +25,10 @@ private_tags! {
         SESSION_TIMEOUT_TAG = 0x4b56;
         /// An empty field by which a broker reports that one of its disks is stalled.
         STALLED_DISK_TAG = 0x4b5c;
+        /// The response has the controller's queries for the logs of leaderless partitions, and the request has the reports.
+        LOG_QUERY_TAG = 0x4b60;
+        /// An empty field of the response: the requested handover waits for proof that the other brokers are running.
+        HANDOVER_PENDING_TAG = 0x4b61;
     }
     DescribeLogDirs {
         BROKER_ACTIVITY_TAG = 0x4b4c;
@@ -37,6 +41,11 @@ private_tags! {
         MIRROR_REPORT_TAG = 0x4b57;
         SOURCE_PROBE_TAG = 0x4b58;
         VOTER_PROBE_TAG = 0x4b5a;
+        STORAGE_NOTES_TAG = 0x4b63;
+    }
+    ListOffsets {
+        /// An empty field of a requested partition. The partition's response then has a summary of the replica's log.
+        LOG_SUMMARY_TAG = 0x4b62;
     }
     OffsetCommit {
         /// AlterShareGroupOffsets has the same field.

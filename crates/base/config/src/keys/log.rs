@@ -78,6 +78,11 @@ keys! {
     KLAMM_LAZY_PARTITION_THRESHOLD: i32 = low("klamm.lazy.partition.threshold", "10000").at_least(0).internal();
     /// Time within which the scrubber rereads all sealed segments to detect silent data corruption.
     KLAMM_SCRUB_INTERVAL_MS: i64 = medium("klamm.scrub.interval.ms", "604800000").at_least(1).internal();
+    /// Space in each log directory for the records that a replica sets aside because its leader lacks them. With 0, they are
+    /// discarded as in Kafka.
+    KLAMM_SET_ASIDE_MAX_BYTES: i64 = medium("klamm.set.aside.max.bytes", "1073741824").at_least(0).internal();
+    /// Time after which set-aside records are deleted, unless they are known to have been committed.
+    KLAMM_SET_ASIDE_RETENTION_MS: i64 = low("klamm.set.aside.retention.ms", "604800000").at_least(1).internal();
     /// Whether the log cleaner, which compacts logs, is enabled.
     LOG_CLEANER_ENABLE: bool = medium("log.cleaner.enable", "true");
     /// Number of threads that compact logs.

@@ -51,6 +51,10 @@ keys! {
     /// The controller fences a Klamm broker that sends neither a heartbeat nor a metadata fetch for this long. The default
     /// does not apply if the controller sets broker.session.timeout.ms.
     KLAMM_SELF_HEALING_SILENCE_MS: i32 = low("klamm.self.healing.silence.ms", "2500").at_least(2500).internal();
+    /// If no replica of a leaderless partition is known to be complete, the controller waits this long for all replicas to
+    /// report their logs, and elects the most complete one. With 0, it compares no logs and elects as Kafka does.
+    KLAMM_UNCLEAN_RECOVERY_TIMEOUT_MS: i32 =
+        medium("klamm.unclean.recovery.timeout.ms", "60000").at_least(0).internal();
     /// A Klamm follower leaves the ISR if writes wait for it and it makes no progress for this long, and is excluded if its
     /// repeated delays add up to half of this time. A leader, even an idle one, hands over if no follower replicates for this
     /// long. Rounded up to seconds. The default does not apply if the leader sets replica.lag.time.max.ms.

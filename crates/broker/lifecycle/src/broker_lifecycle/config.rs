@@ -1,9 +1,11 @@
 //! The configuration of the broker lifecycle.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_types::{BrokerEpoch, NodeId, Uuid};
 
+use crate::LogMailbox;
 use crate::broker_session::BrokerSession;
 
 /// The broker's registration data and its lifecycle timeouts.
@@ -29,6 +31,7 @@ pub struct BrokerLifecycleConfig {
     pub directory_failure_timeout: Duration,
     /// The broker's view of its session, which heartbeats renew.
     pub session: BrokerSession,
+    pub log_mailbox: Arc<LogMailbox>,
 }
 
 /// A listener's name, protocol and advertised address.

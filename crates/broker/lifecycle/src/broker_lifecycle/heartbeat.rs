@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
+use klamm_metadata::{LogQuery, LogReport};
 use klamm_protocol::UnknownTaggedFields;
 use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use klamm_protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
-use klamm_protocol::private_tags::{FORCE_FENCING_TAG, SESSION_TIMEOUT_TAG, STALLED_DISK_TAG, STAY_DEMOTED_TAG};
+use klamm_protocol::private_tags::{
+    FORCE_FENCING_TAG, HANDOVER_PENDING_TAG, SESSION_TIMEOUT_TAG, STALLED_DISK_TAG, STAY_DEMOTED_TAG,
+};
 use klamm_types::{BrokerEpoch, Uuid};
 use tracing::warn;
 
@@ -29,6 +32,7 @@ impl Lifecycle {
         if self.config.session.health().has_stalled_disk {
             unknown_tagged_fields.push((STALLED_DISK_TAG, Default::default()));
         }
+        unknown_tagged_fields.push(LogReport::to_tagged_field(&self.config.log_mailbox.take_reports()));
         BrokerHeartbeatRequest {
             broker_id: self.config.node_id.0,
             broker_epoch: epoch.0,
@@ -38,6 +42,25 @@ impl Lifecycle {
             offline_log_dirs: self.offline.ids(),
             cordoned_log_dirs: self.reportable_cordoned_directories(),
             unknown_tagged_fields,
+        }
+    }
+
+    /// Applies the fields that a Klamm controller adds to its response.
+    pub(super) fn read_tagged_fields(&mut self, response: &BrokerHeartbeatResponse) {
+        let fields = &response.unknown_tagged_fields;
+        if let Some(timeout_ms) = read_session_timeout_ms(response) {
+            self.config.session.set_controller_timeout_ms(timeout_ms);
+        }
+        self.config.log_mailbox.set_queries(LogQuery::read_all(fields));
+        self.is_handover_pending = fields.iter().any(|(tag, _)| *tag == HANDOVER_PENDING_TAG);
+    }
+
+    /// Returns the time until the next regular heartbeat.
+    pub(super) fn take_heartbeat_delay(&mut self) -> Duration {
+        if std::mem::take(&mut self.is_handover_pending) {
+            self.config.heartbeat_interval.min(HANDOVER_RETRY_BACKOFF)
+        } else {
+            self.config.heartbeat_interval
         }
     }
 
@@ -87,7 +110,7 @@ impl Lifecycle {
 }
 
 /// Returns the controller's session timeout, or `None` if the response has none.
-pub(super) fn read_session_timeout_ms(response: &BrokerHeartbeatResponse) -> Option<u64> {
+fn read_session_timeout_ms(response: &BrokerHeartbeatResponse) -> Option<u64> {
     let mut fields = response.unknown_tagged_fields.iter();
     let (_, field) = fields.find(|(tag, _)| *tag == SESSION_TIMEOUT_TAG)?;
     u64::try_from(i64::from_be_bytes(*field.first_chunk::<8>()?)).ok()
@@ -95,3 +118,4 @@ pub(super) fn read_session_timeout_ms(response: &BrokerHeartbeatResponse) -> Opt
 
 /// Three times the default `metadata.max.idle.interval.ms`.
 const METADATA_GAP_MAX: Duration = Duration::from_millis(1500);
+const HANDOVER_RETRY_BACKOFF: Duration = Duration::from_millis(100);

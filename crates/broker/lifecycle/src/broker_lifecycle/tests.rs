@@ -120,6 +120,7 @@ impl Fixture {
 
 fn config() -> BrokerLifecycleConfig {
     BrokerLifecycleConfig {
+        log_mailbox: Default::default(),
         node_id: NodeId(1),
         cluster_id: "cluster".to_owned(),
         incarnation_id: Uuid::from_u64_pair(1, 2),

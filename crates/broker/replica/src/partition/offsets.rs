@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use klamm_log::{ActiveProducer, EpochEndOffset, ListedOffset, LogStartReason};
+use klamm_metadata::LogSummary;
 use klamm_types::{LeaderEpoch, Offset, Timestamp};
 
 use super::{Isolation, Partition, PartitionError, PendingWrite, ReadFrom, ReplicaState};
@@ -123,6 +124,27 @@ impl Partition {
     ) -> Result<Option<EpochEndOffset>, PartitionError> {
         let state = self.state.lock().require_role(ReadFrom::Leader, current_epoch)?;
         Ok(state.log()?.end_offset_for_epoch(epoch))
+    }
+
+    /// Summarizes the log for an election. Returns `None` unless the log is online and in `current_epoch`, and no truncation is
+    /// running.
+    pub fn summarize_log(&self, current_epoch: LeaderEpoch) -> Option<LogSummary> {
+        let state = self
+            .state
+            .lock()
+            .require_role(ReadFrom::AnyReplica, current_epoch)
+            .ok()?;
+        let log = state
+            .log
+            .as_ref()
+            .filter(|log| !log.status().is_failed && !state.slot.is_rewriting())?;
+        let end = log.log_end_offset();
+        let epochs = log
+            .epochs()
+            .entries()
+            .iter()
+            .map(|entry| (entry.epoch, entry.start_offset));
+        Some(LogSummary::new(end, log.status().suspect_offset.unwrap_or(end), epochs))
     }
 
     /// Returns the log start offset, or `None` while the log is offline.

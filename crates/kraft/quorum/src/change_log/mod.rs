@@ -173,7 +173,7 @@ impl ChangeLog {
             || (is_still_recovering && !is_in_sync);
         let (category, verb) = if record.leader == LEADER_UNCHANGED || leader == before.leader {
             (Category::ReplicaChange, "Changed partition")
-        } else if is_unclean {
+        } else if is_unclean && leader != NodeId::NONE {
             (
                 Category::UncleanElection,
                 "Unclean leader election, which may lose records, for partition",

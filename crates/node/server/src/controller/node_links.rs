@@ -99,7 +99,11 @@ fn add_connection(nodes: &mut Nodes, client: &Client, node: NodeId, now: Monoton
     let previous = nodes.insert(client.connection, (node, now));
     let is_new = previous.is_none_or(|(known, _)| known != node);
     let is_first = is_new && nodes.values().filter(|(other, _)| *other == node).count() == 1;
-    is_first.then_some(Connectivity::Connected)
+    if is_first {
+        Some(Connectivity::Connected)
+    } else {
+        is_new.then_some(Connectivity::ConnectionAdded)
+    }
 }
 
 /// Removes a connection. Returns the peer's node ID if that node has no other connection in use.
@@ -149,7 +153,10 @@ mod tests {
             Some(Connectivity::Connected)
         );
         assert_eq!(add_connection(&mut nodes, &client(1), two, Monotonic(0)), None);
-        assert_eq!(add_connection(&mut nodes, &client(2), two, Monotonic(0)), None);
+        assert_eq!(
+            add_connection(&mut nodes, &client(2), two, Monotonic(0)),
+            Some(Connectivity::ConnectionAdded)
+        );
         assert_eq!(
             add_connection(&mut nodes, &client(3), three, Monotonic(0)),
             Some(Connectivity::Connected)

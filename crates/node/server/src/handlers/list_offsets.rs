@@ -5,6 +5,8 @@
 //! latest tiered offset (-5), and version 11 the earliest offset pending upload (-6). Version 10 adds a timeout for
 //! searches of remote storage. Unlike in Kafka, the search for the maximum timestamp also covers remote storage.
 //!
+//! A tool can request a summary of the log in a tagged field, to compare the replicas of a leaderless partition.
+//!
 //! Timestamp lookups must read and decompress batches, so they do not run on a network thread.
 
 use std::collections::BTreeSet;
@@ -17,7 +19,9 @@ use klamm_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListO
 use klamm_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse,
 };
-use klamm_replica::{Isolation, OffsetQuery, PartitionError, ReadFrom, TieredReplica};
+use klamm_protocol::private_tags::LOG_SUMMARY_TAG;
+use klamm_protocol::{Encoder, UnknownTaggedFields};
+use klamm_replica::{Isolation, OffsetQuery, Partition, PartitionError, ReadFrom, TieredReplica};
 use klamm_types::{ErrorCode, LeaderEpoch, PartitionId, Timestamp};
 
 use crate::authorization::Operation;
@@ -113,7 +117,9 @@ fn list(session: &Session<'_>, request: &ListOffsetsRequest) -> (ListOffsetsResp
             } else {
                 look_up(session, &topic.name, partition, from, isolation)
             };
+            let mut unknown_tagged_fields = UnknownTaggedFields::new();
             let found = found.map(|(replica, query, local)| {
+                unknown_tagged_fields = requested_summary(partition, &replica.0);
                 if reads_records(partition.timestamp) && replica.has_remote_records() {
                     searches.push(RemoteSearch {
                         slot: (topic_index, index),
@@ -125,7 +131,10 @@ fn list(session: &Session<'_>, request: &ListOffsetsRequest) -> (ListOffsetsResp
                 }
                 local
             });
-            respond(partition.partition_index, version, found)
+            ListOffsetsPartitionResponse {
+                unknown_tagged_fields,
+                ..respond(partition.partition_index, version, found)
+            }
         };
         response.topics.push(ListOffsetsTopicResponse {
             name: topic.name.clone(),
@@ -141,6 +150,20 @@ fn list(session: &Session<'_>, request: &ListOffsetsRequest) -> (ListOffsetsResp
         });
     }
     (response, searches)
+}
+
+fn requested_summary(requested: &ListOffsetsPartition, replica: &Partition) -> UnknownTaggedFields {
+    if requested
+        .unknown_tagged_fields
+        .iter()
+        .any(|(tag, _)| *tag == LOG_SUMMARY_TAG)
+        && let Some(summary) = replica.summarize_log(LeaderEpoch(requested.current_leader_epoch))
+    {
+        let mut field = Encoder::new();
+        summary.encode(&mut field);
+        return vec![(LOG_SUMMARY_TAG, field.into_vec().into())];
+    }
+    UnknownTaggedFields::new()
 }
 
 fn duplicates(request: &ListOffsetsRequest) -> BTreeSet<(&str, i32)> {

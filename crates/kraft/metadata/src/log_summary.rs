@@ -1,0 +1,154 @@
+//! Describes the end of a replica's log, and finds the most complete log of a leaderless partition (decision 41).
+//!
+//! ```text
+//! end offset i64 │ intact end offset i64 │ count i8 │ per leader epoch: epoch i32, start offset i64
+//! ```
+
+use std::fmt;
+
+use klamm_protocol::{Decoder, Encoder};
+use klamm_types::{LeaderEpoch, NodeId, Offset};
+
+use crate::PartitionRegistration;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogSummary {
+    pub end: Offset,
+    /// The start of the first gap that a power loss may have left, or `end` if there is none.
+    pub intact_end: Offset,
+    /// The last leader epochs that have records, with their start offsets, in increasing order.
+    epochs: Vec<(LeaderEpoch, Offset)>,
+}
+
+/// The metadata that decides between the logs of a leaderless partition.
+#[derive(Clone, Copy, Debug)]
+pub struct LogRanking<'a> {
+    pub replicas: &'a [NodeId],
+    pub isr: &'a [NodeId],
+    pub last_known_elr: &'a [NodeId],
+}
+
+impl LogSummary {
+    /// Summarizes a log. `epochs` are its leader epochs and their start offsets, in increasing order.
+    pub fn new(
+        end: Offset,
+        intact_end: Offset,
+        epochs: impl DoubleEndedIterator<Item = (LeaderEpoch, Offset)>,
+    ) -> Self {
+        let with_records = epochs.rev().filter(|(_, start)| *start < end);
+        let mut epochs: Vec<_> = with_records.take(EPOCHS_MAX).collect();
+        epochs.reverse();
+        Self {
+            end,
+            intact_end: intact_end.min(end),
+            epochs,
+        }
+    }
+
+    /// Returns the leader epoch of the last record, or `None` if the log is empty or has an old message format.
+    pub fn last_epoch(&self) -> Option<LeaderEpoch> {
+        self.epoch_before(self.end)
+    }
+
+    fn epoch_before(&self, offset: Offset) -> Option<LeaderEpoch> {
+        let found = self.epochs.iter().rfind(|(_, start)| *start < offset);
+        found.map(|(epoch, _)| *epoch)
+    }
+
+    /// Returns the offset to which this log is truncated if it follows `leader`. Older epochs than those in the summaries are
+    /// assumed to match.
+    pub fn shared_end(&self, leader: &Self) -> Offset {
+        let end = self.end.min(leader.end);
+        let starts = self.epochs.iter().chain(&leader.epochs).map(|(_, start)| *start);
+        let matches = |offset: &Offset| {
+            let epochs = self.epoch_before(*offset).zip(leader.epoch_before(*offset));
+            *offset <= end && epochs.is_none_or(|(own, other)| own == other)
+        };
+        starts.chain([end]).filter(matches).max().unwrap_or(Offset::ZERO)
+    }
+
+    fn contains(&self, other: &Self) -> bool {
+        self.intact_end >= other.end && other.shared_end(self) == other.end
+    }
+
+    fn is_more_complete_than(&self, other: &Self) -> bool {
+        match self
+            .epoch_before(self.intact_end)
+            .zip(other.epoch_before(other.intact_end))
+        {
+            Some((own, others)) if own != others => own > others,
+            _ => (self.intact_end, self.end) > (other.intact_end, other.end),
+        }
+    }
+
+    pub fn encode(&self, out: &mut Encoder) {
+        out.i64(self.end.0);
+        out.i64(self.intact_end.0);
+        out.i8(self.epochs.len() as i8);
+        for (epoch, start) in &self.epochs {
+            out.i32(epoch.0);
+            out.i64(start.0);
+        }
+    }
+
+    /// Returns `None` if the input is incomplete or has a negative offset.
+    pub fn decode(input: &mut Decoder<'_>) -> Option<Self> {
+        let read_offset = |input: &mut Decoder<'_>| input.i64().ok().filter(|offset| *offset >= 0).map(Offset);
+        let end = read_offset(input)?;
+        let intact_end = read_offset(input)?;
+        let mut epochs = Vec::new();
+        for _ in 0..input.i8().ok()? {
+            epochs.push((LeaderEpoch(input.i32().ok()?), read_offset(input)?));
+        }
+        Some(Self::new(end, intact_end, epochs.into_iter()))
+    }
+}
+
+impl fmt::Display for LogSummary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "ends at offset {}", self.end)?;
+        if let Some(epoch) = self.last_epoch() {
+            write!(f, " in leader epoch {epoch}")?;
+        }
+        if self.intact_end < self.end {
+            write!(f, " with a gap at offset {}", self.intact_end)?;
+        }
+        Ok(())
+    }
+}
+
+impl<'a> LogRanking<'a> {
+    pub fn of(partition: &'a PartitionRegistration) -> Self {
+        Self {
+            replicas: &partition.replicas,
+            isr: &partition.isr,
+            last_known_elr: &partition.last_known_elr,
+        }
+    }
+
+    /// Returns the replicas in the order in which an election without a comparison tries them. Some appear twice.
+    pub fn preference(self) -> impl Iterator<Item = NodeId> {
+        self.isr.iter().chain(self.last_known_elr).chain(self.replicas).copied()
+    }
+
+    /// Returns the replica with the most complete log, among those for which `log_of` returns one.
+    ///
+    /// The last leader had all committed records and can only have lost its tail. A log that diverges from it therefore has
+    /// no committed record to add, even if it ends in a later epoch.
+    pub fn most_complete<'l>(self, log_of: &dyn Fn(NodeId) -> Option<&'l LogSummary>) -> Option<NodeId> {
+        let last_leader = match (self.isr, self.last_known_elr) {
+            ([last], _) | ([], [last]) => log_of(*last),
+            _ => None,
+        };
+        let logs = self
+            .preference()
+            .filter_map(|replica| Some((replica, log_of(replica)?)));
+        let best = logs.reduce(|best, (replica, log)| {
+            let is_better = log.is_more_complete_than(best.1) && last_leader.is_none_or(|last| log.contains(last));
+            if is_better { (replica, log) } else { best }
+        });
+        best.map(|(replica, _)| replica)
+    }
+}
+
+const EPOCHS_MAX: usize = 8;
