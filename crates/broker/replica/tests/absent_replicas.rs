@@ -183,10 +183,10 @@ fn a_full_disk_delays_a_reconciliation_but_keeps_the_directory_online() {
 
 /// Returns the base offsets of the batches that a follower has removed from its log but kept.
 fn kept_batches(host: &SimHost) -> Vec<i64> {
-    let dir = directory(0).join("orders-0");
+    let dir = directory(0);
     let mut offsets = Vec::new();
     for entry in host.disk.list(&dir).unwrap() {
-        if entry.name.contains(".removed") {
+        if entry.name.ends_with(".unconfirmed.log") {
             let bytes = host.disk.read(&dir.join(entry.name)).unwrap();
             offsets.extend(Batches::new(&bytes).map(|batch| batch.unwrap().base_offset().0));
         }
@@ -223,6 +223,31 @@ fn a_follower_keeps_the_records_of_a_segment_that_the_leader_has_lost_but_no_sup
             assert_eq!(kept_batches(&cluster.brokers[&2].host), expected);
         });
     }
+}
+
+#[test]
+fn a_sole_in_sync_leader_repairs_a_segment_from_a_reconciling_follower() {
+    sim::run(6, |simulation| async move {
+        let mut cluster = Cluster::new(&simulation, 2, &format!("{PROPERTIES}klamm.scrub.interval.ms=1000\n")).await;
+        enable_compaction(&mut cluster).await;
+        for key in 0..12 {
+            write(&cluster, BatchSpec::default(), &[(&key.to_string(), Some("1"))]);
+        }
+        write_filler(&cluster, 3).await;
+        let follower = cluster.kill(2);
+        cluster.elect(1, &[1]).await;
+        write_filler(&cluster, 20).await;
+        let expected = table(&cluster, 1);
+        let path = directory(0).join(format!("orders-0/{:020}.log", 4));
+        cluster.brokers[&1].host.disk.flip_bits(&path, 65, 1).unwrap();
+        time::sleep(Duration::from_secs(5)).await;
+        cluster.restart(2, follower).await;
+        time::sleep(Duration::from_secs(5)).await;
+        assert!(is_marked(&cluster.brokers[&2].host));
+        time::sleep(Duration::from_secs(70)).await;
+        assert!(!is_marked(&cluster.brokers[&2].host));
+        assert_eq!([1, 2].map(|node| table(&cluster, node)), [expected.clone(), expected]);
+    });
 }
 
 #[test]

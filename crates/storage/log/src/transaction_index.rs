@@ -236,14 +236,24 @@ impl TransactionIndex {
         Ok(())
     }
 
-    /// Clears the index without reading the file.
-    pub(crate) fn reset(&mut self, dir: &PartitionDir) -> Result<()> {
-        let _ = self.entries.take();
-        if self.len > 0 {
-            let _ = self.entries.set(Arc::default());
-            self.truncate_entries(dir, 0)?;
+    /// Replaces the entries without reading the file. It is overwritten before it is shortened, so that a crash or a full disk
+    /// loses no entry that both versions start with.
+    pub(crate) fn rewrite(&mut self, dir: &PartitionDir, entries: Vec<AbortedTxn>) -> Result<()> {
+        let bytes = encode(&entries);
+        let len = bytes.len() as u64;
+        if self.len > 0 || len > 0 {
+            let file = dir.open(self.name(), OpenMode::Create)?;
+            let written = file.write_all_at(&bytes, 0).and_then(|()| file.set_len(len));
+            written.disk("write", &dir.file(self.name()))?;
+            self.entries = OnceLock::from(Arc::new(entries));
         }
+        self.len = len;
         Ok(())
+    }
+
+    pub(crate) fn sync(&self, dir: &PartitionDir) -> Result<()> {
+        let file = dir.open(self.name(), OpenMode::Create)?;
+        file.sync_all().disk("sync", &dir.file(self.name()))
     }
 
     fn truncate_entries(&mut self, dir: &PartitionDir, retained: usize) -> Result<()> {

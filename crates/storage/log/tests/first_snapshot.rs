@@ -461,6 +461,31 @@ fn a_recovery_that_cannot_read_a_segment_keeps_its_transaction_index() {
 }
 
 #[test]
+fn a_recovery_that_cannot_write_a_transaction_index_keeps_its_entries() {
+    let mut fixture = with_abort_before_tiering();
+    reject_snapshot_writes(&fixture);
+    fixture
+        .disk
+        .inject(Fault::always(DiskOp::Write, FaultKind::Io).on_path(".txnindex"));
+    assert!(open(&fixture.disk, &fixture.clock, &fixture.config, OpenState::default()).is_err());
+    fixture.disk.clear_faults();
+    assert_eq!(recover_aborts(&mut fixture), [0]);
+}
+
+#[test]
+fn a_failed_snapshot_sync_is_reported_even_if_its_segment_was_replaced() {
+    let mut fixture = with_remote_part(false);
+    LogView::of(&fixture.log).set_uploaded_end(&mut fixture.log, Offset(8));
+    let mut sync = klamm_log::SnapshotSync::start(&fixture.log).unwrap().unwrap();
+    fixture.log.repair_indexes(Offset(4)).unwrap();
+    fixture
+        .disk
+        .inject(Fault::always(DiskOp::Sync, FaultKind::Io).on_path(".snapshot"));
+    let outcome = sync.run(|_| Ok(()));
+    assert!(sync.finish(&mut fixture.log, outcome).unwrap_err().is_disk_failure());
+}
+
+#[test]
 fn a_verified_abort_is_kept_if_its_marker_is_unreadable_or_corrupt() {
     // The positions are in the marker's base offset and in its producer ID.
     for position in [None, Some(7), Some(50)] {

@@ -106,6 +106,10 @@ impl Job {
         if let Some(source) = plan.epoch_source {
             return restore_epochs(context, replica, view, source).await.map(|()| true);
         }
+        // This precedes the uploads, which would copy the derived state to the bucket.
+        if let Some(source) = plan.producer_source {
+            return source.restore(context, replica, view.log).await.map(|()| true);
+        }
         if let Some((last, log_start_offset)) = plan.restored {
             return adopt(context, replica, view, last, log_start_offset)
                 .await

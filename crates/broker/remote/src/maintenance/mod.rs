@@ -8,6 +8,7 @@ mod deleter;
 mod job;
 mod log_start;
 mod plan;
+mod producer_download;
 mod upload;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -295,7 +296,8 @@ impl Maintenance {
             replica.set_uploaded_end(view, plan.uploaded_end(&view.log));
         }
         let is_due = view.is_leader && view.log.is_upload_due(plan.upload_from, now).unwrap_or(true);
-        let has_work = is_due || plan.epoch_source.is_some() || plan.restored.is_some() || !plan.deletions.is_empty();
+        let needs_download = plan.epoch_source.is_some() || plan.producer_source.is_some();
+        let has_work = is_due || needs_download || plan.restored.is_some() || !plan.deletions.is_empty();
         round.with_gap.extend(plan.gap.is_some().then_some(partition));
         if is_known && (has_work || (plan.gap.is_some() && lost_metadata.is_check_due(partition))) {
             round.work.jobs.push((replica.0.name().topic.clone(), partition, false));

@@ -13,6 +13,7 @@ use klamm_replica::ReplicaView;
 use klamm_types::{LeaderEpoch, Offset, Timestamp, TopicName, Uuid};
 
 use super::deleter::Deletion;
+use super::producer_download::ProducerSource;
 use crate::context::{Context, lineage};
 
 #[derive(Debug, Default)]
@@ -21,6 +22,8 @@ pub(super) struct Plan {
     pub(super) upload_from: Offset,
     /// The segment whose leader epochs the log needs, because it has lost those of its remote part.
     pub(super) epoch_source: Option<Arc<RemoteSegment>>,
+    /// The segments from which the log restores its producers, because it has lost their snapshot.
+    pub(super) producer_source: Option<ProducerSource>,
     /// The last segment of a restored partition that this leader must continue, and the first offset of the partition.
     pub(super) restored: Option<(Arc<RemoteSegment>, Offset)>,
     /// The offsets at the start of a leader's log that have no segment.
@@ -42,6 +45,7 @@ impl Plan {
         Self {
             upload_from: segments.uploaded_end(log.local_start_offset, &lineage_of(log)),
             epoch_source: epoch_source(log, segments),
+            producer_source: ProducerSource::find(log, segments),
             restored: restored(view, segments),
             gap: leading_gap(log, segments).filter(|_| view.is_leader),
             deletions,
@@ -146,7 +150,7 @@ pub(super) fn discarded_by(view: &ReplicaView, segments: &PartitionSegments) -> 
     segments.discarded_by(&lineage)
 }
 
-fn lineage_of(log: &LogView) -> Lineage {
+pub(super) fn lineage_of(log: &LogView) -> Lineage {
     lineage(&log.epochs, log.log_end_offset)
 }
 

@@ -85,7 +85,8 @@ impl LogUpdater<'_> {
                         partition.name(), diverging_epoch.epoch, diverging_epoch.end_offset
                     );
                 }
-                let truncate = move |partition: &Partition| partition.follower_log(position).truncate(offset, reason);
+                let set_aside = self.fetchers.set_aside.clone();
+                let truncate = move |partition: &Partition| set_aside.truncate(partition, position, offset, reason);
                 self.on_disk(partition, truncate).await
             }
             Err(error) => self.handle_error(partition, &error),
@@ -104,7 +105,8 @@ impl LogUpdater<'_> {
                 partition.name(), position.offset
             );
             let reason = TruncationReason::LeaderEnd(leader_end);
-            let truncate = move |partition: &Partition| partition.follower_log(position).truncate(leader_end, reason);
+            let set_aside = self.fetchers.set_aside.clone();
+            let truncate = move |partition: &Partition| set_aside.truncate(partition, position, leader_end, reason);
             return self.on_disk(partition, truncate).await;
         }
         let Some(leader_start) = self.leader(partition, position).log_start().await else {

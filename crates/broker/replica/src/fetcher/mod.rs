@@ -35,6 +35,7 @@ use crate::fetcher_table::{FetcherId, FetcherTable};
 use crate::log_directories::LogDirectories;
 use crate::maintenance::{Checkpointer, Cleaner, Flusher};
 use crate::partition::{FetcherKind, Partition};
+use crate::set_aside::SetAsideRecords;
 use crate::throttle::Throttles;
 use failure::FetchFailure;
 use fetch_size::FetchSize;
@@ -54,6 +55,7 @@ pub(crate) struct Fetchers {
     checkpointer: Arc<Checkpointer>,
     failures: Arc<FailureHandler>,
     reconciler: Reconciler,
+    pub(crate) set_aside: Arc<SetAsideRecords>,
     /// The network threads on which the fetcher tasks run. The reference is weak because dropping the last strong reference
     /// stops the threads, and a fetcher task that did so would deadlock waiting for its own thread.
     threads: OnceLock<Weak<NetworkThreads>>,
@@ -80,6 +82,7 @@ impl Fetchers {
             checkpointer: checkpointer.clone(),
             failures: failures.clone(),
             reconciler: Reconciler::new(cleaner),
+            set_aside: SetAsideRecords::new(context, directories),
             threads: OnceLock::new(),
         })
     }

@@ -219,11 +219,19 @@ impl<'a> Attempt<'a> {
             };
             (review, has_more) = self.on_disk(advance).await?;
         }
-        if let Some(file) = review.kept_files().first() {
+        let set_aside = self.fetchers.set_aside.clone();
+        let adopt = move |partition: &Partition| {
+            let kept = review.kept_files().iter().cloned();
+            Some(Ok(Vec::from_iter(
+                kept.map(|file| set_aside.adopt(partition, &file).unwrap_or(file)),
+            )))
+        };
+        let files = self.on_disk(adopt).await?;
+        if let Some(file) = files.first() {
             tracing::warn!(
-                partition = %self.partition.name(), first = %file.display(), files = review.kept_files().len(),
-                "keeping records that the leader lacks in .removed files. They were deleted or aborted while this replica was \
-                 away, unless the leader has lost a segment. Delete the files if they are not needed"
+                partition = %self.partition.name(), first = %file.display(), files = files.len(),
+                "set aside records that the leader lacks. They were deleted or aborted while this replica was away, unless the \
+                 leader has lost a segment"
             );
         }
         Ok(())
@@ -327,7 +335,7 @@ impl<'a> Attempt<'a> {
         let code = ErrorCode(data.map_or(response.error_code, |data| data.error_code));
         if code == ErrorCode::KAFKA_STORAGE_ERROR {
             return Err(AttemptError::Leader(format!(
-                "the leader cannot read offset {offset} ({code}). If it has a corrupt segment and no other in-sync replica, \
+                "the leader cannot read offset {offset} ({code}). If it logs that it cannot repair a corrupt segment, \
                  stop this broker and delete the partition's file reconciliation-required. The leader then repairs the segment \
                  from this replica, but deleted keys and aborted records may reappear"
             )));

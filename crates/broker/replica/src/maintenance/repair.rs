@@ -22,7 +22,7 @@ use crate::partition::Partition;
 /// The reason why a repair from one replica failed.
 type RepairError = String;
 
-/// Replaces corrupt segments with the records of other in-sync replicas.
+/// Replaces corrupt segments with the records of other replicas.
 #[derive(Debug)]
 pub(crate) struct SegmentRepairer {
     context: Arc<BrokerContext>,
@@ -68,8 +68,8 @@ impl SegmentRepairer {
             return false;
         };
         let mut reasons = Vec::new();
-        for replica in self.other_replicas(partition) {
-            match self.repair_from(replica, partition, damage).await {
+        for (replica, is_in_sync) in self.other_replicas(partition) {
+            match self.repair_from(replica, is_in_sync, partition, damage).await {
                 Ok(true) => {
                     self.record_repair(partition, damage);
                     return true;
@@ -117,25 +117,27 @@ impl SegmentRepairer {
         }
     }
 
-    /// The other brokers whose replicas are in sync.
-    fn other_replicas(&self, partition: &Partition) -> Vec<NodeId> {
+    /// Returns the other replicas and whether each is in sync, starting with those that are. A reconciling follower cannot join
+    /// the ISR before the repair.
+    fn other_replicas(&self, partition: &Partition) -> Vec<(NodeId, bool)> {
         let progress = self.metadata.lock();
         let topics = &progress.image().topics;
         let Some(registration) = topics.partition(partition.topic_id(), partition.name().partition) else {
             return Vec::new();
         };
-        registration
-            .isr
+        let isr = &registration.isr;
+        let all = isr
             .iter()
-            .copied()
-            .filter(|node| *node != self.context.node_id)
-            .collect()
+            .chain(registration.replicas.iter().filter(|node| !isr.contains(node)));
+        let others = all.filter(|node| **node != self.context.node_id);
+        others.map(|node| (*node, isr.contains(node))).collect()
     }
 
     /// Repairs the segment from one replica. Returns `false` if the segment is gone.
     async fn repair_from(
         &self,
         replica: NodeId,
+        is_in_sync: bool,
         partition: &Arc<Partition>,
         damage: &Corruption,
     ) -> Result<bool, RepairError> {
@@ -145,13 +147,23 @@ impl SegmentRepairer {
         };
         let target = partition.clone();
         let compare = move || {
-            let verdict = target.inspect_log(|log| (repair.loses_records(log), repair.fits_into(log)));
+            let verdict = target.inspect_log(|log| {
+                (
+                    repair.loses_records(log),
+                    repair.fits_into(log),
+                    repair.matches_original(log),
+                )
+            });
             (repair, verdict.unwrap_or_default())
         };
-        let (repair, (loses_records, fits)) = self.context.io.disk_threads.run(compare).await;
+        let (repair, (loses_records, fits, matches)) = self.context.io.disk_threads.run(compare).await;
         if loses_records {
             self.on_disk(move || repair.abandon()).await?;
             return Err("the replica lacks some records of the segment".to_owned());
+        }
+        if !is_in_sync && !matches {
+            self.on_disk(move || repair.abandon()).await?;
+            return Err("the replica is out of sync, and its version of the segment differs".to_owned());
         }
         if fits {
             return self.swap_in(partition, repair).await;

@@ -18,6 +18,8 @@ use super::SegmentRepairer;
 use crate::context::BrokerContext;
 use crate::corrupt_segments::CorruptSegments;
 use crate::failures::FailureHandler;
+use crate::log_settings::mirror_state;
+use crate::missing_segments::MissingSegments;
 use crate::partition::{Partition, PartitionError, Work};
 use crate::topic_table::TopicTable;
 
@@ -30,6 +32,7 @@ pub(crate) struct Scrubber {
     repairer: Arc<SegmentRepairer>,
     failures: Arc<FailureHandler>,
     checked_bytes: AtomicU64,
+    pub(crate) missing_segments: MissingSegments,
 }
 
 impl Scrubber {
@@ -47,6 +50,7 @@ impl Scrubber {
             repairer: repairer.clone(),
             failures: failures.clone(),
             checked_bytes: AtomicU64::default(),
+            missing_segments: MissingSegments::default(),
         })
     }
 
@@ -79,6 +83,7 @@ impl Scrubber {
         self.repair_for(self.scrub_interval().min(ROUND_DELAY)).await;
         loop {
             let mut partitions = self.context.work.partitions(Work::Stored);
+            self.find_missing_segments(&partitions).await;
             // Start at a random partition. Otherwise a node that restarts often would never scrub the last partitions.
             let first = self.context.io.random.below(partitions.len().max(1) as u64);
             partitions.rotate_left(first as usize);
@@ -91,6 +96,22 @@ impl Scrubber {
             }
             // The next round covers new segments and those that could not be repaired.
             self.repair_for(rate.interval.min(ROUND_DELAY)).await;
+        }
+    }
+
+    /// Runs before each round, because a round takes days.
+    async fn find_missing_segments(self: &Arc<Self>, partitions: &[Arc<Partition>]) {
+        for partition in partitions {
+            // A mirror has the gaps of its source.
+            let is_mirrored = mirror_state(&self.context.mirrors.borrow(), partition.topic_id()).is_some();
+            let has_sealed_segments = partition.inspect(|log| log.segments().count() > 1) == Some(true);
+            if has_sealed_segments && !is_mirrored && !partition.is_disk_hung() {
+                let scrubber = self.clone();
+                let partition = partition.clone();
+                let check = move || scrubber.missing_segments.check(&partition);
+                self.context.io.disk_threads.run(check).await;
+                self.repair_due_segments().await;
+            }
         }
     }
 

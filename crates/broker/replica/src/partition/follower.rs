@@ -120,6 +120,10 @@ impl Follower {
         offset >= self.fetch_limit && self.leader_high_watermark().is_none_or(|committed| offset >= committed)
     }
 
+    pub(super) fn is_in_isr(&self) -> bool {
+        self.is_in_isr
+    }
+
     pub fn set_in_isr(&mut self, is_in_isr: bool) {
         if self.is_in_isr && !is_in_isr {
             self.has_caught_up = false;

@@ -6,7 +6,7 @@ use klamm_log::{ActiveProducer, EpochEndOffset, ListedOffset, LogStartReason};
 use klamm_metadata::LogSummary;
 use klamm_types::{LeaderEpoch, Offset, Timestamp};
 
-use super::{Isolation, Partition, PartitionError, PendingWrite, ReadFrom, ReplicaState};
+use super::{Isolation, Partition, PartitionError, PendingWrite, ReadFrom, ReplicaState, Role};
 use crate::waiting::Event;
 
 /// A ListOffsets query, with names for the special timestamps.
@@ -47,6 +47,10 @@ impl Partition {
             start: state.log.as_ref().map(|log| log.log_start_offset()),
             end: state.log.as_ref().map(|log| log.log_end_offset()),
         }
+    }
+
+    pub(crate) fn is_in_sync_follower(&self) -> bool {
+        matches!(&self.state.lock().role, Role::Follower(follower) if follower.is_in_isr())
     }
 
     /// Returns the requested offset, or `None` if no visible record matches. A timestamp lookup may read and decompress

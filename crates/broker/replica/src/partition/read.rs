@@ -272,7 +272,8 @@ impl Partition {
             min_one_message: request.min_one_message,
             is_read_committed: request.isolation == Isolation::ReadCommitted,
         };
-        if remote.visible.end <= request.offset {
+        // A derived producer state may lack aborted transactions.
+        if remote.visible.end <= request.offset || (remote.is_read_committed && log.status().has_derived_producers) {
             return Ok(ReadStep::Done(read));
         }
         let tier = tiered::remote_tier(&state)?;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use klamm_io::time;
 use klamm_log::{
     EpochEntry, ListedOffset, LocalTransactions, LogError, LogSnapshot, LogStartReason, LogView, RemoteState,
+    SnapshotReplay,
 };
 use klamm_types::{LeaderEpoch, Offset, Timestamp, TopicIdPartition};
 
@@ -78,6 +79,19 @@ impl TieredReplica {
     /// Adds the epochs of the remote part, after the leader epoch checkpoint was lost. Blocks on disk I/O.
     pub fn restore_epochs(&self, view: &ReplicaView, earlier: &[EpochEntry]) -> Result<(), PartitionError> {
         let restored = self.0.with_log(|log| view.log.restore_epochs(log, earlier));
+        Ok(restored.ok_or(PartitionError::Offline)??)
+    }
+
+    /// Replaces a derived producer state with `replay`, or keeps it permanently for `None`. Blocks on disk I/O.
+    pub fn restore_producers(&self, replay: Option<SnapshotReplay>) -> Result<(), PartitionError> {
+        let restored = match replay {
+            Some(mut replay) => {
+                replay.add_sealed_segments()?;
+                self.0.rewrite_log(|log| replay.install(log))
+            }
+            None => self.0.with_log(SnapshotReplay::abandon),
+        };
+        self.wake_consumers();
         Ok(restored.ok_or(PartitionError::Offline)??)
     }
 

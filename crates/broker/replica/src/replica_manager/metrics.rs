@@ -10,6 +10,7 @@ use crate::isr::IsrTracker;
 use crate::log_directories::LogDirectories;
 use crate::moves::DirectoryMoves;
 use crate::partition::{Count, Partition, Traffic, Work, WorkQueues};
+use crate::set_aside::SetAsideKind;
 
 impl Collect for ReplicaManager {
     fn collect(&self, samples: &mut Vec<Sample>) {
@@ -150,6 +151,16 @@ fn collect_removals(manager: &ReplicaManager, samples: &mut Vec<Sample>) {
         let labels = vec![("step", step.to_owned()), ("reason", reason.to_owned())];
         samples.push(Sample::counter(&REMOVALS, labels, count));
     }
+    for kind in SetAsideKind::ALL {
+        let bytes = manager.fetchers.set_aside.bytes(kind).try_into().unwrap_or(i64::MAX);
+        samples.push(Sample::gauge(
+            &SET_ASIDE_BYTES,
+            vec![("kind", kind.label().to_owned())],
+            bytes,
+        ));
+    }
+    let incomplete = manager.maintenance.scrubber.missing_segments.describe();
+    samples.push(Sample::count(&MISSING_SEGMENTS, Vec::new(), incomplete.len()));
     let strays = manager.stray_usage();
     let count = strays.iter().map(|usage| usage.directories).sum();
     let bytes: u64 = strays.iter().map(|usage| usage.bytes).sum();
@@ -288,6 +299,8 @@ metrics! {
     REMOVALS "klamm_log_removals_total" None, "Steps that removed records from local logs, by kind and reason";
     STRAYS "klamm_log_stray_directories" None, "Partition directories that belong to no replica of this broker";
     STRAY_BYTES "klamm_log_stray_bytes" None, "Size of the stray directories in bytes";
+    SET_ASIDE_BYTES "klamm_log_set_aside_bytes" None, "Size of the records that were set aside because their leader lacks them";
+    MISSING_SEGMENTS "klamm_log_replicas_with_missing_segments" None, "Replicas with offsets that none of their segment files has";
     DAMAGED "klamm_log_damaged_segments" None, "Segments with a corrupt batch that have not been repaired yet";
     REPAIRED "klamm_log_repaired_segments_total" None, "Corrupt segments that were repaired from another replica";
     SCRUBBED "klamm_log_scrubbed_bytes_total" None, "Bytes of sealed segments that the scrubber has verified";

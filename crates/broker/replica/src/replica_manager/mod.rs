@@ -180,6 +180,14 @@ impl ReplicaManager {
         self.maintenance.scrubber.damaged_count()
     }
 
+    /// Describes the set-aside records and the missing segments, in clauses whose subject is this broker.
+    pub fn storage_notes(&self) -> Vec<String> {
+        let mut notes = self.maintenance.scrubber.missing_segments.describe();
+        notes.truncate(MISSING_SEGMENT_NOTES_MAX);
+        notes.extend(self.fetchers.set_aside.describe());
+        notes
+    }
+
     pub fn isr(&self) -> &IsrTracker {
         &self.isr
     }
@@ -264,6 +272,7 @@ impl ReplicaManager {
         maintenance.deleter.schedule_leftover_dirs();
         maintenance.start_periodic_tasks(&scheduler, config);
         self.isr.start(&scheduler, config);
+        self.fetchers.set_aside.start(&scheduler);
         maintenance
             .flusher
             .start(tasks, move |follower| fetchers.fetch(follower));
@@ -345,10 +354,12 @@ impl ReplicaManager {
         let incomplete_logs = self.opener.incomplete_logs.clone();
         let moves = self.moves.clone();
         let stray_collector = self.maintenance.stray_collector.clone();
+        let set_aside = self.fetchers.set_aside.clone();
         let finish = move || {
             incomplete_logs.end_verification();
             moves.resume_moves();
             stray_collector.measure();
+            set_aside.refresh();
         };
         disk_threads.run(finish).await;
     }
@@ -375,3 +386,5 @@ impl ReplicaManager {
         self.closer.close(broker_epoch).await;
     }
 }
+
+const MISSING_SEGMENT_NOTES_MAX: usize = 10;

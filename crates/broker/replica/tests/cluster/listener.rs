@@ -164,7 +164,11 @@ async fn fetch(manager: &Arc<ReplicaManager>, sessions: &Mutex<Sessions>, reques
             } else {
                 Isolation::Replica
             },
-            from: ReadFrom::Leader,
+            from: if is_consumer {
+                ReadFrom::AnyReplica
+            } else {
+                ReadFrom::Leader
+            },
             leader_epoch: LeaderEpoch(requested.current_leader_epoch),
             last_fetched_epoch: LeaderEpoch(requested.last_fetched_epoch),
         };

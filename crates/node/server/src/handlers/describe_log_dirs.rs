@@ -88,6 +88,8 @@ pub(crate) fn handle(
                 if StorageReport::is_requested(&request) {
                     let report = storage_report(&broker, &replicas);
                     response.unknown_tagged_fields.push(report.to_tagged_field());
+                    let notes = StorageReport::notes_to_tagged_field(&replicas.storage_notes());
+                    response.unknown_tagged_fields.push(notes);
                 }
                 response
             }

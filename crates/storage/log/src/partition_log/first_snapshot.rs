@@ -1,6 +1,7 @@
 //! Maintains the producer snapshot at the first local segment of a log whose earlier records are only in remote storage.
 //!
-//! No local replay can rebuild this snapshot, so a lost one is derived from the later state of the log (decision 22).
+//! No local replay can rebuild this snapshot, and a log opens before the bucket can be read. A lost one is therefore derived from
+//! the later state of the log, until a [`SnapshotReplay`](super::SnapshotReplay) replaces it (decision 22).
 
 use std::collections::BTreeMap;
 
@@ -25,6 +26,12 @@ pub(super) fn read(log: &PartitionLog) -> Result<Vec<ProducerEntry>> {
     stored.map_or_else(|| derive(log), Ok)
 }
 
+/// Returns whether [`read`] returns a derived state.
+pub(super) fn is_derived(log: &PartitionLog) -> bool {
+    let is_lost = |first| !matches!(producer_snapshot::read_if_valid(&log.dir, first), Ok(Some(_)));
+    log.snapshots.is_derived || offset(log).is_some_and(is_lost)
+}
+
 /// Replaces the file if it is missing or corrupt.
 pub(super) fn repair(log: &mut PartitionLog) -> Result<()> {
     let Some(first) = offset(log) else { return Ok(()) };
@@ -39,11 +46,13 @@ pub(super) fn repair(log: &mut PartitionLog) -> Result<()> {
 
 /// Removes from the snapshot the transactions that start below the log start offset and are still open at the log end.
 pub(super) fn remove_deleted_transactions(log: &mut PartitionLog) -> Result<()> {
-    let is_deleted = |start: Offset| start < log.log_start_offset;
+    let log_start = log.log_start_offset;
+    let is_deleted = |start: Offset| start < log_start;
     let has_deleted = log.producers.first_undecided_offset().is_some_and(is_deleted);
     let Some(first) = offset(log).filter(|_| has_deleted) else {
         return Ok(());
     };
+    repair(log)?;
     let mut entries = read(log)?;
     for entry in &mut entries {
         let state = log.producers.get(entry.producer_id);
@@ -113,9 +122,9 @@ fn derive(log: &PartitionLog) -> Result<Vec<ProducerEntry>> {
     for segment in log.segments.iter() {
         match collect_remote_aborts(log, segment, &mut aborted) {
             // Recovery needs this snapshot before it rebuilds the index or truncates the torn tail.
-            Err(error @ LogError::Corrupt { .. }) => tracing::error!(
+            Err(error @ LogError::Corrupt { .. }) => tracing::warn!(
                 %error,
-                "this replica may serve aborted remote records as committed; reassign the partition to replace it"
+                "the aborted transactions of the remote records are unknown until their producer snapshot is downloaded"
             ),
             collected => collected?,
         }
@@ -129,7 +138,7 @@ fn derive(log: &PartitionLog) -> Result<Vec<ProducerEntry>> {
     }
     tracing::warn!(
         path = %log.dir.file(producer_snapshot::name(first)).display(), producers = producers.len(),
-        "the producer snapshot of the remote records is missing or corrupt; deriving it from later producer state, which may be incomplete"
+        "the producer snapshot of the remote records is missing or corrupt; deriving it from later producer state until it is downloaded"
     );
     Ok(producers.iter().map(|(id, state)| state.to_snapshot(*id)).collect())
 }

@@ -2,7 +2,7 @@
 
 use klamm_types::Uuid;
 
-use super::{CompactionGaps, PartitionLog};
+use super::{CompactionGaps, PartitionLog, first_snapshot};
 use crate::error::Result;
 use crate::file_name::DirKind;
 
@@ -25,6 +25,9 @@ impl PartitionLog {
         );
         if old.compaction_gaps.is_some() {
             CompactionGaps::mark(self)?;
+        }
+        if first_snapshot::is_derived(old) {
+            self.snapshots.mark_derived(&self.dir)?;
         }
         self.rename_dir(DirKind::Current, Uuid::ZERO)?;
         // Copy leader epochs from the old log, because epochs without records cannot be derived from the batches.

@@ -16,7 +16,7 @@ use klamm_types::{Offset, TopicPartition, Uuid};
 
 use super::compaction_gaps::{self, CompactionGaps};
 use super::flush_state::FlushState;
-use super::producer_snapshots::ProducerSnapshots;
+use super::producer_snapshots::{DERIVED_MARK, ProducerSnapshots};
 use super::topic_id::TopicIdFile;
 use super::{LogHealth, LogSegments, PartitionLog, first_snapshot, misnamed_segments};
 use crate::active_segment::ActiveSegment;
@@ -199,6 +199,9 @@ impl LogLoader<'_> {
         self.log.topic_id_file = TopicIdFile::load(&self.log.dir, state, has_topic_id, is_owner_unknown)?;
         self.load_epochs(self.has_file(leader_epochs::FILE_NAME))?;
         self.load_segments()?;
+        if self.has_file(DERIVED_MARK) {
+            self.log.snapshots.is_derived = true;
+        }
         if self.has_file(transaction_checksums::FILE_NAME) {
             let checksums = TransactionChecksums::read(&self.log.dir)?;
             self.log.segments.set_transaction_checksums(checksums);

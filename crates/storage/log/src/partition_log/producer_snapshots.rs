@@ -24,6 +24,8 @@ pub(super) struct ProducerSnapshots {
     current_offset: Offset,
     /// The derived first snapshot of a tiered log, while it cannot be written.
     unwritten: Option<Box<(Offset, Vec<ProducerEntry>)>>,
+    /// Whether the producer state is based on a derived snapshot. The file [`DERIVED_MARK`] preserves this across a restart.
+    pub(super) is_derived: bool,
 }
 
 initial_value!(ProducerSnapshots, ProducerSnapshots::default());
@@ -96,16 +98,36 @@ impl ProducerSnapshots {
         Ok(())
     }
 
-    /// Like [`Self::replace`], but keeps the entries in memory if the write fails.
+    /// Like [`Self::replace`] for a derived snapshot, but keeps the entries in memory if the write fails.
     pub(super) fn replace_or_keep(
         &mut self,
         dir: &PartitionDir,
         offset: Offset,
         entries: Vec<ProducerEntry>,
     ) -> Result<()> {
-        let written = self.replace(dir, offset, &producer_snapshot::encode(&entries));
+        let marked = self.mark_derived(dir);
+        let written = marked.and_then(|()| self.replace(dir, offset, &producer_snapshot::encode(&entries)));
         self.unwritten = written.is_err().then(|| Box::new((offset, entries)));
         written
+    }
+
+    /// Durably requests the download of the first snapshot.
+    pub(super) fn mark_derived(&mut self, dir: &PartitionDir) -> Result<()> {
+        self.is_derived = true;
+        let path = dir.path().join(DERIVED_MARK);
+        let created = dir.env.disk.open(&path, OpenMode::Create);
+        created.disk("create", &path).map_err(LogError::into_retriable)?;
+        dir.sync()
+    }
+
+    /// A mark that reappears after a power loss only causes another download.
+    pub(super) fn unmark_derived(&mut self, dir: &PartitionDir) -> Result<()> {
+        self.is_derived = false;
+        let path = dir.path().join(DERIVED_MARK);
+        match dir.env.disk.remove_file(&path).disk("remove", &path) {
+            Err(error) if error.is_missing_file() => Ok(()),
+            removed => removed,
+        }
     }
 
     /// Returns the entries that [`Self::replace_or_keep`] could not write at `offset`.
@@ -226,3 +248,5 @@ impl ProducerSnapshots {
             .collect()
     }
 }
+
+pub(super) const DERIVED_MARK: &str = "producer-download-required";

@@ -227,11 +227,7 @@ impl LogLoader<'_> {
         let is_active = index == log.segments.sealed().len();
         let segment = log.segments.get_mut(index);
         // The old index must survive a failed scan, because it can hold the only record of a remote transaction's start.
-        segment.transactions.reset(&log.dir)?;
-        for entry in read.aborted {
-            segment.transactions.append(&log.dir, entry)?;
-        }
-        segment.transactions.close_file();
+        segment.transactions.rewrite(&log.dir, read.aborted)?;
         segment.apply_recovery(&log.dir, read.scan.valid_bytes, &read.indexes, is_active)?;
         log.producers.set_end_offset(read.scan.next_offset);
         // The active segment needs no snapshot if there are no producers, because closing the log writes one at the log end

@@ -72,7 +72,13 @@ impl SnapshotSync {
         let Err(error) = outcome else { return Ok(()) };
         let segment = self.view.sealed.get(self.synced_count);
         let Some(segment) = segment.filter(|segment| has_segment(log, segment)) else {
-            return Ok(());
+            // Replacing a segment can fail a read of it, but not a sync.
+            let is_sync = matches!(&error, LogError::Disk { action, .. } if action.starts_with("sync"));
+            return if is_sync && !error.is_missing_file() {
+                log.health.fail_on_disk_error(Err(error))
+            } else {
+                Ok(())
+            };
         };
         tracing::warn!(
             segment = %segment.path(&log.dir).display(), %error,

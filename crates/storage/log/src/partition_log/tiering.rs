@@ -35,6 +35,8 @@ pub struct LogView {
     /// The value of [`PartitionLog::uploaded_end`].
     pub uploaded_end: Offset,
     pub epochs: Vec<EpochEntry>,
+    /// Whether the producer snapshot at the local start offset was lost and must be downloaded.
+    pub needs_producers: bool,
     pub(super) dir: PartitionDir,
     pub(super) sealed: Arc<Vec<Arc<Segment>>>,
     active_bytes: u32,
@@ -91,6 +93,7 @@ impl LogView {
             uploadable_end: status.last_stable_offset.min(status.verified_recovery_point),
             uploaded_end: status.uploaded_end,
             epochs,
+            needs_producers: status.has_derived_producers && status.log_start_offset < local_start_offset,
             dir: log.dir.clone(),
             sealed: log.segments.sealed().clone(),
             active_bytes: log.segments.active.size(),

@@ -8,14 +8,14 @@ use std::sync::Arc;
 
 use klamm_records::control::ControlRecord;
 use klamm_records::{Batch, Batches, DecompressionLimits};
-use klamm_types::{Offset, ProducerId};
+use klamm_types::{LeaderEpoch, Offset, ProducerId};
 
 use super::SequenceChecker;
 use crate::cleaning::CleanedSegment;
 use crate::cleaning::cleaned_segment::{self, SegmentWriter};
 use crate::error::{LogError, Result};
 use crate::partition_dir::PartitionDir;
-use crate::partition_log::PartitionLog;
+use crate::partition_log::{LogSnapshot, PartitionLog};
 use crate::segment::Segment;
 use crate::{AbortedTxn, CompactionGaps};
 
@@ -30,6 +30,7 @@ pub struct Repair {
     size_bytes: u64,
     truncations: u64,
     has_gaps: bool,
+    last_epoch: Option<LeaderEpoch>,
     /// Set if the repair is part of a copy of all sealed segments, which also rebuilds their transaction indexes.
     transactions: Option<OpenTransactions>,
 }
@@ -69,6 +70,7 @@ impl Repair {
             size_bytes: 0,
             truncations: log.segments().truncations(),
             has_gaps: false,
+            last_epoch: None,
             transactions,
         }))
     }
@@ -102,6 +104,13 @@ impl Repair {
             None if !log.config().is_compact => true,
             _ => has_same_size || !has_gaps,
         }
+    }
+
+    /// Returns whether the complete segment has the size of the original and belongs to the same history. Only then can it come
+    /// from a replica outside the ISR, which may have diverged or missed a tombstone.
+    pub fn matches_original(&self, log: &PartitionLog) -> bool {
+        let epoch = LogSnapshot::of(log).epochs().epoch_for_offset(self.next_offset() - 1);
+        self.size_bytes == u64::from(self.corrupt.size()) && self.last_epoch == epoch && self.fits_into(log)
     }
 
     /// Returns the state with which a copy of all sealed segments continues.
@@ -142,6 +151,7 @@ impl Repair {
                 .check(0, &batch)
                 .map_err(|invalid| LogError::CorruptRecord(invalid.reason))?;
             self.size_bytes += batch.size_bytes() as u64;
+            self.last_epoch = Some(batch.leader_epoch());
             if self.size_bytes > SIZE_MAX {
                 // The batches can be too large for one segment if the other replica is less compacted than this replica.
                 let reason =

@@ -1,0 +1,64 @@
+//! Reports the logs that lack a sealed segment, whose records consumers would otherwise skip without notice.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+
+use klamm_log::{LogSnapshot, MissingOffsets};
+use klamm_types::TopicPartition;
+use parking_lot::Mutex;
+
+use crate::partition::Partition;
+
+/// The first missing offsets of each affected replica.
+#[derive(Debug, Default)]
+pub(crate) struct MissingSegments(Mutex<BTreeMap<TopicPartition, (Weak<Partition>, MissingOffsets)>>);
+
+impl MissingSegments {
+    /// Checks one log. The scrubber reports the segments that cannot be read. Blocks on disk I/O.
+    pub(crate) fn check(&self, partition: &Arc<Partition>) {
+        let suspected = partition
+            .inspect(LogSnapshot::clone)
+            .and_then(|log| MissingOffsets::find(&log).ok()?);
+        // Retention, compaction or a move may have replaced files during the first search.
+        let confirmed =
+            suspected.and_then(|_| partition.read_log(|log| MissingOffsets::find(&LogSnapshot::of(log)).ok()?)?);
+        let name = partition.name();
+        let Some(missing) = confirmed else {
+            self.0.lock().remove(name);
+            return;
+        };
+        let description = describe(name, &missing);
+        if self
+            .0
+            .lock()
+            .insert(name.clone(), (Arc::downgrade(partition), missing))
+            .is_none()
+        {
+            tracing::error!("this broker {description}");
+        }
+    }
+
+    /// Returns one clause for each affected replica, unless retention has passed its missing offsets.
+    pub(crate) fn describe(&self) -> Vec<String> {
+        let mut found = self.0.lock();
+        found.retain(|_, (partition, missing)| {
+            let start = partition
+                .upgrade()
+                .and_then(|partition| partition.inspect(LogSnapshot::local_start_offset));
+            start.is_some_and(|start| start < missing.0.end)
+        });
+        found
+            .iter()
+            .map(|(name, (_, missing))| describe(name, missing))
+            .collect()
+    }
+}
+
+fn describe(name: &TopicPartition, MissingOffsets(offsets): &MissingOffsets) -> String {
+    format!(
+        "has no segment with the offsets {} to {} of {name}. Unless the topic was once compacted, replace this replica \
+         from one that has them",
+        offsets.start,
+        offsets.end - 1
+    )
+}
