@@ -12,7 +12,7 @@ use crate::failure::{Failure, Outcome, bail, failure};
 use crate::lists::duplicates;
 use crate::options::{Opt, Options, flag, integer, text};
 use crate::terminal::Terminal;
-use crate::{java, json_file, properties};
+use crate::{election_preview, java, json_file, properties};
 
 pub(crate) const OPTIONS: &[Opt] = &[
     text("bootstrap-server", "host:port", "REQUIRED: The brokers to connect to."),
@@ -29,8 +29,12 @@ pub(crate) const OPTIONS: &[Opt] = &[
     text(
         "election-type",
         "election type",
-        "REQUIRED: 'preferred' elects the first replica of each partition. 'unclean' elects any live replica for a \
-         partition without a leader, which may lose records.",
+        "REQUIRED: 'preferred' elects the first replica of each partition. 'unclean' elects the most complete live replica \
+         of a partition without a leader, which may lose records.",
+    ),
+    flag(
+        "dry-run",
+        "Show the replicas' logs and the records that an unclean election would discard, and change nothing.",
     ),
     flag("all-topic-partitions", "Run the election for all eligible partitions."),
     text(
@@ -85,6 +89,9 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     options.handle_help_and_version(ABOUT, terminal)?;
     check(&options)?;
     let election = ElectionType::parse(options.value("election-type")?.unwrap_or_default())?;
+    if options.has("dry-run") && election != ElectionType::Unclean {
+        bail!("Option dry-run is only allowed if election-type is unclean");
+    }
     let partitions = requested_partitions(&options, terminal)?;
     if options.has("admin.config") {
         terminal.line(properties::deprecation_notice("--admin.config"))?;
@@ -95,6 +102,9 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     }
     let servers = options.value("bootstrap-server")?.unwrap_or_default();
     let admin = admin::connect(&terminal.io, servers, EndpointKind::Brokers, &properties)?;
+    if options.has("dry-run") {
+        return Box::pin(election_preview::print(&admin, partitions.as_ref(), terminal)).await;
+    }
     match elect(&admin, election, partitions.as_ref()).await {
         Ok(results) => print_results(election, results, terminal),
         Err(error) => {

@@ -32,6 +32,7 @@ mod delegation_tokens;
 mod delete_records;
 mod dump_log;
 mod e2e_latency;
+mod election_preview;
 mod failure;
 mod features;
 mod formatter;

@@ -213,6 +213,10 @@ impl Cluster {
         TopicConfig::resolve_lenient(&overrides, &self.config()).0
     }
 
+    pub(crate) async fn read_candidate_logs(&self, previews: &mut [klamm_lifecycle::ElectionPreview]) {
+        klamm_lifecycle::ElectionPreview::read_logs(previews, &self.brokers, &self.live_brokers()).await;
+    }
+
     /// Returns the unfenced brokers.
     fn live_brokers(&self) -> Vec<NodeId> {
         let published = self.published();

@@ -3,7 +3,9 @@
 
 use axum::extract::Query;
 use klamm_config::keys;
-use klamm_metadata::MetadataImage;
+use klamm_lifecycle::ElectionPreview;
+use klamm_metadata::{LogRanking, MetadataImage};
+use klamm_types::TopicPartition;
 use maud::{Markup, html};
 use serde::Deserialize;
 
@@ -38,6 +40,8 @@ pub(crate) async fn page(Visit(console, visitor): Visit, Query(params): Query<Pa
     }
     let paging = Paging::new(&params.page, unhealthy.len());
     let causes_paging = Paging::new(&params.causes, causes.len());
+    let mut previews = leaderless(paging.rows(&unhealthy));
+    console.cluster.read_candidate_logs(&mut previews).await;
     let head = html! { th { "Topic" } th.n { "Partition" } th { "State" } th { "In sync" } th { "Reason" } };
     let body = html! {
         div.title {
@@ -56,6 +60,7 @@ pub(crate) async fn page(Visit(console, visitor): Visit, Query(params): Query<Pa
                 h2 { "Partitions" }
                 (table("Partitions", head, html! { @for entry in paging.rows(&unhealthy) { (partition_row(image, entry)) } }))
                 (paging.links("/unhealthy", &[("cause", &params.cause)], "page"))
+                @if !previews.is_empty() { (candidates(&previews)) }
             }
         }
         (acl_note(&visitor, "topics"))
@@ -148,6 +153,33 @@ fn partition_row(image: &MetadataImage, entry: &UnhealthyPartition<'_>) -> Marku
             }
             td.prose { (entry.reasons(image).join(" ")) }
         }
+    }
+}
+
+fn leaderless(unhealthy: &[UnhealthyPartition<'_>]) -> Vec<ElectionPreview> {
+    let entries = unhealthy
+        .iter()
+        .filter(|entry| !entry.registration.has_leader() && entry.registration.replicas.len() > 1);
+    let previews = entries.map(|entry| {
+        let name = TopicPartition::new(&entry.topic.name, entry.partition.0);
+        ElectionPreview::new(name, LogRanking::of(entry.registration))
+    });
+    previews.collect()
+}
+
+fn candidates(previews: &[ElectionPreview]) -> Markup {
+    let rows = html! {
+        @for preview in previews {
+            tr {
+                td.name { (topic_link(&preview.name.topic)) }
+                td.n { (preview.name.partition) }
+                td.prose { @for sentence in preview.describe() { div { (sentence) "." } } }
+            }
+        }
+    };
+    html! {
+        h2 { "Leader candidates" }
+        (table("Leader candidates", html! { th { "Topic" } th.n { "Partition" } th { "Logs" } }, rows))
     }
 }
 

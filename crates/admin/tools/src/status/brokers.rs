@@ -44,6 +44,9 @@ pub(super) struct BrokerStatus {
     pub(super) remote_storage_unknown: bool,
     /// The number of unrepaired corrupt segments, or `None` if the broker does not report it.
     pub(super) corrupt_segments: Option<u64>,
+    /// The set-aside records and the missing segments, which become notes of the status.
+    #[serde(skip)]
+    pub(super) storage_notes: Vec<String>,
     #[serde(flatten)]
     pub(super) load: ReplicaCounts,
     /// The address at which the broker has responded while it was unfenced.
@@ -268,6 +271,7 @@ async fn read_version_and_disks(
     let response = connection.send(&StorageReport::request()).await?;
     ClientError::check(response.error_code, None)?;
     let report = StorageReport::of(&response);
+    broker.storage_notes = StorageReport::notes_of(&response);
     broker.remote_storage_problems = report.as_ref().map(|report| report.remote_problems.clone());
     broker.corrupt_segments = report.as_ref().map(|report| report.corrupt_segments);
     let disks = response.results.into_iter().map(|directory| {

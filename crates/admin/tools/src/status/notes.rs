@@ -1,17 +1,20 @@
 //! Reports the states that an operator must know about but that do not make a cluster unhealthy: maintenance,
-//! decommissioning, cordons, stray data, and remote storage whose health a broker never reports. A rolling restart must be
+//! decommissioning, cordons, stray and set-aside data, and remote storage whose health a broker never reports. A rolling restart must be
 //! able to continue during each of them.
+
+use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
 use klamm_balancer::Journal;
 use klamm_client::{Admin, resource_type};
 use klamm_config::keys::{KLAMM_REMOTE_STORAGE_URL, REMOTE_LOG_STORAGE_SYSTEM_ENABLE};
 use klamm_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
+use klamm_types::TopicPartition;
 
 use super::brokers::{BrokerStatus, DiskStatus};
 use crate::config_overrides::read_overrides;
-use crate::java;
 use crate::log_dirs::describe_strays;
+use crate::{election_preview, java};
 
 /// Marks the brokers and disks that the balancer's journal names, and returns one sentence for each state.
 pub(super) async fn read(admin: &Admin, brokers: &mut [BrokerStatus]) -> Vec<String> {
@@ -30,6 +33,24 @@ pub(super) async fn read(admin: &Admin, brokers: &mut [BrokerStatus]) -> Vec<Str
     join_all(brokers.iter_mut().map(|broker| check_remote_storage(admin, broker))).await;
     notes.extend(brokers.iter().flat_map(describe_broker));
     notes
+}
+
+/// Describes the replicas' logs of partitions without a leader.
+pub(super) async fn read_candidates(
+    admin: &Admin,
+    partitions: &BTreeSet<TopicPartition>,
+    live: &BTreeSet<i32>,
+) -> Vec<String> {
+    match election_preview::read(admin, Some(partitions), live).await {
+        Ok(previews) => previews
+            .iter()
+            .map(|preview| format!("{} has no leader. {}", preview.name, preview.describe().join(". ")))
+            .collect(),
+        Err(error) => vec![format!(
+            "The logs of the partitions without a leader are unknown: {}",
+            java::error_message(&error)
+        )],
+    }
 }
 
 /// Marks a broker that responded without a storage report, unless its configuration shows that it has no remote storage.
@@ -61,7 +82,7 @@ fn mark(broker: &mut BrokerStatus, journal: &Journal) {
 
 fn describe_broker(broker: &BrokerStatus) -> Vec<String> {
     let id = broker.id;
-    let mut notes = Vec::new();
+    let mut notes = Vec::from_iter(broker.storage_notes.iter().map(|note| format!("Broker {id} {note}")));
     if broker.remote_storage_unknown {
         notes.push(format!(
             "Broker {id} does not report the health of its remote storage. Check its log and its tiered storage metrics"

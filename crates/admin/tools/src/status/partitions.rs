@@ -25,6 +25,9 @@ pub(super) struct PartitionSummary {
     pub(super) under_min_isr: PartitionGroup,
     pub(super) under_replicated: PartitionGroup,
     pub(super) reassigning: usize,
+    /// The first partitions that have no leader although a replica is online.
+    #[serde(skip)]
+    pub(super) leaderless: BTreeSet<TopicPartition>,
     #[serde(skip)]
     pub(super) by_broker: BTreeMap<i32, ReplicaCounts>,
     /// For each responding broker, the responding leaders whose ISRs lack one of its online replicas.
@@ -156,6 +159,10 @@ impl PartitionSummary {
         } else if in_sync < min_isr {
             self.under_min_isr.add(topic, partition);
         }
+        let has_candidate = || partition.replicas.iter().any(|id| context.is_online(partition, *id));
+        if partition.leader.is_none() && self.leaderless.len() < LEADERLESS_MAX && has_candidate() {
+            self.leaderless.insert(TopicPartition::new(topic, partition.index));
+        }
         if is_degraded {
             self.under_replicated.add(topic, partition);
         }
@@ -237,6 +244,7 @@ impl PartitionContext {
 }
 
 const EXAMPLES_MAX: usize = 3;
+const LEADERLESS_MAX: usize = 10;
 
 #[cfg(test)]
 mod tests {

@@ -89,10 +89,14 @@ impl ClusterStatus {
             .filter(|broker| broker.is_live())
             .map(|broker| broker.id)
             .collect();
-        let impaired = brokers.iter().filter(|broker| broker.is_impaired());
+        // The node to stop may have the only intact copy of a corrupt segment.
+        let impaired = brokers
+            .iter()
+            .filter(|broker| broker.is_impaired() || broker.corrupt_segments > Some(0));
         context.impaired_brokers = impaired.map(|broker| broker.id).collect();
-        let notes = notes::read(&admin, &mut brokers).await;
+        let mut notes = notes::read(&admin, &mut brokers).await;
         let partitions = PartitionSummary::read(&admin, view.as_ref(), &context, &mut unknown).await;
+        notes.extend(notes::read_candidates(&admin, &partitions.leaderless, &context.live_brokers).await);
         for broker in &mut brokers {
             broker.load = partitions.by_broker.get(&broker.id).copied().unwrap_or_default();
         }
