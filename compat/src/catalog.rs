@@ -240,6 +240,12 @@ pub(crate) const CASES: &[Case] = &[
     klamm("queue-under-kills", &[FranzGo], replication::queue),
     klamm("freezes", &[FranzGo], replication::freezes),
     klamm("power-loss", &[FranzGo], replication::power_loss),
+    both("unflushed-tails", &[], replication::unflushed_tails),
+    klamm(
+        "mixed-log-comparison",
+        &[ApacheKafka],
+        replication::mixed_log_comparison,
+    ),
     klamm("hung-disk", &[], replication::disk_hangs),
     klamm("mixed-hang", &[ApacheKafka], replication::mixed_disk_hangs),
     klamm("network-faults", &[FranzGo], replication::network_faults),

@@ -106,9 +106,13 @@ impl ReplicatedCluster {
         Ok(())
     }
 
-    /// Starts three Klamm nodes in combined mode, each on a simulated machine that can lose power.
-    pub(super) fn on_machines(directory: &Path, property: (&str, &str)) -> Result<Self> {
-        let nodes = combined(directory, [Implementation::Klamm; BROKERS])?;
+    /// Starts three nodes in combined mode, each on a simulated machine that can lose power.
+    pub(super) fn on_machines(
+        directory: &Path,
+        implementation: Implementation,
+        property: (&str, &str),
+    ) -> Result<Self> {
+        let nodes = combined(directory, [implementation; BROKERS])?;
         let nodes = nodes.into_iter().map(Member::on_machine);
         let cluster = Self::start(nodes.collect::<Result<_>>()?, &[property])?;
         // Sync the disks, because the test wrote the properties files without syncing them.

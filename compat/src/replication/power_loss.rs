@@ -24,7 +24,7 @@ const BETWEEN_LOSSES: [Duration; 3] = [
 const FLUSH_EVERY_RECORD: (&str, &str) = ("log.flush.interval.messages", "1");
 
 pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
-    let mut cluster = ReplicatedCluster::on_machines(context.directory, FLUSH_EVERY_RECORD)?;
+    let mut cluster = ReplicatedCluster::on_machines(context.directory, context.implementation, FLUSH_EVERY_RECORD)?;
     let mut load = Load::start(&cluster, "load", Workload::LowRate, context.directory)?;
     let losses = context.short_or_full(SHORT_LOSSES, LOSSES);
     let mut lost_writes = 0;

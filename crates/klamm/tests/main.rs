@@ -25,6 +25,7 @@ mod logging;
 mod mirror;
 mod node_services;
 mod oauth;
+mod power_loss;
 mod process;
 mod quorum;
 mod robustness;

@@ -84,6 +84,7 @@ const SERIAL: &[Case] = &[
     ("hung-disk", DEFAULT, Safety),
     ("hiccups", DEFAULT, Safety),
     ("power-loss", DEFAULT, Safety),
+    ("unflushed-tails", DEFAULT, Safety),
     ("network-faults", DEFAULT, Safety),
     ("disk-faults", DEFAULT, Safety),
     ("tiered-s3", DEFAULT, Safety),

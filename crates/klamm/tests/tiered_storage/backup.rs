@@ -4,12 +4,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use klamm_client::{Producer, ProducerConfig, Target};
-use klamm_io::ConnectOptions;
 use klamm_io::sim::{self, NetBehavior, Simulation};
 use klamm_protocol::messages::ListGroupsRequest;
 use klamm_types::{ErrorCode, TopicPartition};
 use serde_json::{Value, json};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::simulated_cluster::{Cluster, LATEST, TIERED, sleep_seconds, until};
 use crate::assertions::AssertText;
@@ -381,20 +379,6 @@ async fn produce_at(cluster: &Cluster, timestamps: &[i64]) {
     }
 }
 
-/// Returns a page of the first broker's console.
-async fn page(cluster: &Cluster, path: &str) -> String {
-    let io = cluster.hosts[1].io();
-    let mut text = String::new();
-    let address = io.net.resolve("127.0.0.1", 9080).await.unwrap()[0];
-    let mut stream = io.net.connect(address, &ConnectOptions::default()).await.unwrap();
-    stream
-        .write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes())
-        .await
-        .unwrap();
-    stream.read_to_string(&mut text).await.unwrap();
-    text
-}
-
 #[test]
 fn the_metadata_of_a_broker_with_a_full_disk_is_not_trusted() {
     sim::run(2, |simulation| async move {
@@ -404,7 +388,7 @@ fn the_metadata_of_a_broker_with_a_full_disk_is_not_trusted() {
         cluster.start_node(1).await.unwrap();
         cluster.create("t", &[1, 2], &[]).await;
         until("a healthy cluster", async || {
-            page(&cluster, "/").await.contains("all replicas are in sync")
+            cluster.console_page(1, "/").await.contains("all replicas are in sync")
         })
         .await;
 
@@ -421,12 +405,13 @@ fn the_metadata_of_a_broker_with_a_full_disk_is_not_trusted() {
         stale.assert_lacks("newer");
         check(&cluster, "export --only topics", 0, "newer").await;
         for path in ["/", "/unhealthy"] {
-            let text = page(&cluster, path).await;
+            let text = cluster.console_page(1, path).await;
             text.assert_contains("The health of the partitions is unknown");
             text.assert_lacks("are in sync");
         }
         until("a warning", async || {
-            page(&cluster, "/topics")
+            cluster
+                .console_page(1, "/topics")
                 .await
                 .contains("metadata of broker 1 is stale")
         })

@@ -160,6 +160,56 @@ fn uploads_and_reads_continue_after_a_move_to_another_log_directory() {
 }
 
 #[test]
+fn a_lost_producer_snapshot_is_downloaded() {
+    for is_aligned in [true, false] {
+        sim::run(6, |simulation| async move {
+            let properties = "transaction.state.log.replication.factor=2\nreplica.fetch.max.bytes=200";
+            let mut cluster = Cluster::start(&simulation, 2, properties).await;
+            let settings = [("remote.storage.enable", "true"), ("remote.log.copy.disable", "true")];
+            cluster.create("t", &[1, 2], &settings).await;
+            let producer = cluster.transactional_producer().await;
+            if !is_aligned {
+                cluster.stop(2).await;
+            }
+            cluster.send(&producer, "t", 8).await;
+            let committed = cluster.produce("t", 20).await;
+            if !is_aligned {
+                cluster.alter("t", &[("internal.segment.bytes", "850")]).await;
+                cluster.start_node(2).await.unwrap();
+            }
+            // A new producer aborts the transaction, whose records then become remote while its marker stays local.
+            cluster.transactional_producer().await;
+            cluster
+                .alter(
+                    "t",
+                    &[("remote.log.copy.disable", "false"), ("local.retention.bytes", "1000")],
+                )
+                .await;
+            until("local retention", async || cluster.first_local_segment(2) > Some(8)).await;
+            sleep_seconds(3).await;
+            assert_eq!(cluster.first_local_segment(2).unwrap() % 6 == 0, is_aligned);
+            cluster.reassign(&[2]).await;
+            cluster.kill(2).await;
+            let dir = std::path::Path::new("/data/t-0");
+            for file in cluster.hosts[2].disk.list(dir).unwrap() {
+                if file.name.contains("snapshot") || file.name.contains("txnindex") {
+                    cluster.hosts[2].disk.remove_file(&dir.join(file.name)).unwrap();
+                }
+            }
+            // The derived snapshot must not count as complete after another crash.
+            cluster.set_outage(true);
+            cluster.start_node(2).await.unwrap();
+            cluster.set_outage(false);
+            for _ in 0..2 {
+                cluster.kill(2).await;
+                cluster.start_node(2).await.unwrap();
+                assert_eq!(cluster.read("t").await, committed);
+            }
+        });
+    }
+}
+
+#[test]
 fn a_lost_leader_epoch_checkpoint_is_restored_from_remote_storage() {
     sim::run(6, |simulation| async move {
         let mut cluster = Cluster::start(&simulation, 1, "").await;

@@ -14,10 +14,11 @@ use klamm_config::NodeConfig;
 use klamm_io::metrics::Reading;
 use klamm_io::object_store::StoreErrorKind;
 use klamm_io::sim::{BucketBehavior, SimBucket, SimHost, Simulation};
-use klamm_io::{Disk, time};
+use klamm_io::{ConnectOptions, Disk, time};
 use klamm_protocol::messages::create_topics_request::CreatableReplicaAssignment;
 use klamm_remote::{SegmentStorage, StorageSettings, tools};
 use klamm_types::{NodeId, TopicPartition};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::clients::transactional_config;
 use crate::simulated_node::{parse_config, spawn_node};
@@ -44,7 +45,7 @@ pub(crate) struct Cluster {
     pub(crate) hosts: Vec<SimHost>,
     nodes: Vec<Option<Node>>,
     /// The properties that override the defaults at the next start of a broker.
-    pub(super) extra: String,
+    pub(crate) extra: String,
     /// The cgroup's memory limit at the next start of a node.
     pub(super) memory_limit: Option<u64>,
     pub(crate) client: Client,
@@ -106,19 +107,19 @@ impl Cluster {
         );
     }
 
-    pub(super) async fn start_node(&mut self, id: usize) -> Result<(), String> {
+    pub(crate) async fn start_node(&mut self, id: usize) -> Result<(), String> {
         let mut io = self.hosts[id].io();
         io.memory_limit = self.memory_limit;
         self.nodes[id] = Some(spawn_node(&io, self.config(id)).await?);
         Ok(())
     }
 
-    pub(super) async fn stop(&mut self, id: usize) {
+    pub(crate) async fn stop(&mut self, id: usize) {
         self.nodes[id].take().unwrap().stop().await;
         self.kill(id).await;
     }
 
-    pub(super) async fn kill(&mut self, id: usize) {
+    pub(crate) async fn kill(&mut self, id: usize) {
         assert_eq!(self.hosts[id].io().tasks.panics(), 0);
         self.hosts[id].kill();
         self.nodes[id] = None;
@@ -212,7 +213,7 @@ impl Cluster {
         committed
     }
 
-    pub(super) async fn transactional_producer(&self) -> Producer {
+    pub(crate) async fn transactional_producer(&self) -> Producer {
         let config = transactional_config("id");
         let producer = Producer::new(self.client.clone(), config);
         producer.init_transactions().await.unwrap();
@@ -283,6 +284,20 @@ impl Cluster {
         values.max().unwrap()
     }
 
+    /// Returns a page of a broker's console.
+    pub(crate) async fn console_page(&self, id: usize, path: &str) -> String {
+        let io = self.hosts[id].io();
+        let mut text = String::new();
+        let address = io.net.resolve("127.0.0.1", 9080).await.unwrap()[0];
+        let mut stream = io.net.connect(address, &ConnectOptions::default()).await.unwrap();
+        stream
+            .write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes())
+            .await
+            .unwrap();
+        stream.read_to_string(&mut text).await.unwrap();
+        text
+    }
+
     pub(super) fn set_outage(&self, is_down: bool) {
         self.bucket.set_behavior(BucketBehavior {
             outage: is_down.then_some(StoreErrorKind::Unavailable),
@@ -318,7 +333,7 @@ impl Cluster {
     }
 }
 
-pub(super) async fn until(what: &str, condition: impl AsyncFn() -> bool) {
+pub(crate) async fn until(what: &str, condition: impl AsyncFn() -> bool) {
     let reached = async {
         while !condition().await {
             time::sleep(Duration::from_millis(250)).await;

@@ -1,0 +1,269 @@
+//! Tests that the records that any replica still has after a power loss are served or set aside.
+
+use std::path::{Path, PathBuf};
+
+use klamm_builders::requests;
+use klamm_client::Target;
+use klamm_io::sim::{self, Simulation};
+use klamm_io::{Disk, OpenMode};
+use klamm_records::Batches;
+
+use crate::simulated_node::run_tool;
+use crate::tiered_storage::simulated_cluster::{Cluster, Records, sleep_seconds, until};
+
+const PROPERTIES: &str = "min.insync.replicas=2\ntransaction.state.log.replication.factor=3\n";
+
+async fn start(simulation: &Simulation, extra: &str, records: usize) -> (Cluster, Records) {
+    let cluster = Cluster::start(simulation, 3, &format!("{PROPERTIES}{extra}")).await;
+    cluster.create("t", &[1, 2, 3], &[]).await;
+    let records = cluster.produce("t", records).await;
+    (cluster, records)
+}
+
+fn files(cluster: &Cluster, broker: usize, dir: &str, suffix: &str) -> Vec<PathBuf> {
+    let dir = Path::new("/data").join(dir);
+    let entries = cluster.hosts[broker].disk.list(&dir).unwrap().into_iter();
+    entries
+        .filter(|entry| entry.name.ends_with(suffix))
+        .map(|entry| dir.join(entry.name))
+        .collect()
+}
+
+fn read_files(cluster: &Cluster, broker: usize, dir: &str, suffix: &str) -> Vec<u8> {
+    let paths = files(cluster, broker, dir, suffix).into_iter();
+    paths
+        .flat_map(|path| cluster.hosts[broker].disk.read(&path).unwrap())
+        .collect()
+}
+
+/// Removes the records from `offset` on, as a power loss would.
+fn lose_tail(cluster: &Cluster, broker: usize, partition: &str, offset: i64) {
+    let disk = &cluster.hosts[broker].disk;
+    for path in files(cluster, broker, partition, ".log") {
+        let bytes = disk.read(&path).unwrap();
+        let kept = Batches::new(&bytes)
+            .flatten()
+            .filter(|batch| batch.base_offset().0 < offset);
+        match kept.map(|batch| batch.size_bytes() as u64).sum() {
+            0 => disk.remove_file(&path).unwrap(),
+            size => disk.open(&path, OpenMode::ReadWrite).unwrap().set_len(size).unwrap(),
+        }
+    }
+}
+
+async fn restart(cluster: &mut Cluster, nodes: &[usize], damage: impl FnOnce(&Cluster)) {
+    for node in 0..=3 {
+        cluster.kill(node).await;
+    }
+    damage(cluster);
+    for node in nodes {
+        cluster.start_node(*node).await.unwrap();
+    }
+}
+
+async fn output(cluster: &Cluster, tool: &str, arguments: &str) -> String {
+    let line = format!("--bootstrap-server first-2:9092 {arguments}");
+    let arguments: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
+    let (_, out, err) = run_tool(cluster.client.io().clone(), tool, &arguments).await;
+    out + &err
+}
+
+async fn commit_offset(cluster: &Cluster) {
+    until("an offset commit", async || {
+        let _ = cluster
+            .client
+            .send_once(Target::Any, &requests::find_coordinator(0, "g"))
+            .await;
+        let topic = cluster
+            .client
+            .metadata(Some(&["t".to_owned()]))
+            .await
+            .unwrap()
+            .topics
+            .remove(0);
+        let mut request = requests::commit_offset("g", "t", 0, 200);
+        request.topics[0].topic_id = topic.topic_id;
+        let mut is_committed = false;
+        for broker in 1..=3 {
+            let response = cluster.client.send_once(Target::Node(broker), &request).await.unwrap();
+            is_committed |= response.topics[0].partitions[0].error_code == 0;
+        }
+        is_committed
+    })
+    .await;
+}
+
+#[test]
+fn a_power_loss_on_all_nodes_keeps_the_records_of_any_replica_in_any_start_order() {
+    for [first, second, third] in [[1, 2, 3], [1, 3, 2], [2, 1, 3], [2, 3, 1], [3, 1, 2], [3, 2, 1]] {
+        sim::run(1, |simulation| async move {
+            let (mut cluster, records) = start(&simulation, "", 200).await;
+            commit_offset(&cluster).await;
+            cluster.transactional_producer().await;
+            sleep_seconds(2).await;
+            let losses = [("t-0", 100), ("__consumer_offsets-0", 0), ("__transaction_state-0", 0)];
+            let logs = |cluster: &Cluster| losses.map(|(partition, _)| read_files(cluster, 1, partition, ".log"));
+            let before = logs(&cluster);
+            assert!(before.iter().all(|log| !log.is_empty()));
+            restart(&mut cluster, &[0, first, second, third], |cluster| {
+                losses
+                    .iter()
+                    .for_each(|(partition, offset)| lose_tail(cluster, 1, partition, *offset));
+            })
+            .await;
+            sleep_seconds(2).await;
+            assert!(logs(&cluster) == before, "order {first}, {second}, {third}");
+            assert_eq!(cluster.read("t").await, records);
+        });
+    }
+}
+
+/// Returns broker 3 with the only copy of the offsets 20 to 39, after the others have elected a leader.
+async fn return_late(simulation: &Simulation, extra: &str) -> (Cluster, Records) {
+    let (mut cluster, records) = start(
+        simulation,
+        &format!("klamm.unclean.recovery.timeout.ms=5000\n{extra}"),
+        40,
+    )
+    .await;
+    sleep_seconds(7).await;
+    cluster.kill(3).await;
+    sleep_seconds(4).await;
+    restart(&mut cluster, &[0, 2, 1], |cluster| {
+        lose_tail(cluster, 1, "t-0", 10);
+        lose_tail(cluster, 2, "t-0", 20);
+    })
+    .await;
+    sleep_seconds(3).await;
+    assert!(cluster.metric(0, "klamm_controller_delayed_elections") > 0);
+    sleep_seconds(4).await;
+    assert_eq!(cluster.read("t").await, records[..20]);
+    cluster.start_node(3).await.unwrap();
+    sleep_seconds(3).await;
+    assert!(read_files(&cluster, 3, "t-0", ".log") == read_files(&cluster, 2, "t-0", ".log"));
+    (cluster, records)
+}
+
+fn set_aside_offsets(cluster: &Cluster, suffix: &str) -> Vec<i64> {
+    let bytes = read_files(cluster, 3, "", suffix);
+    Batches::new(&bytes)
+        .map(|batch| batch.unwrap().base_offset().0)
+        .collect()
+}
+
+#[test]
+fn a_late_replica_sets_aside_the_committed_records_that_its_leader_lacks() {
+    sim::run(1, |simulation| async move {
+        let (mut cluster, records) = return_late(&simulation, "klamm.set.aside.retention.ms=1").await;
+        cluster.kill(3).await;
+        cluster.hosts[3].power_off();
+        cluster.hosts[3].power_on();
+        cluster.start_node(3).await.unwrap();
+        assert_eq!(set_aside_offsets(&cluster, ".committed.log"), Vec::from_iter(20..40));
+        let bytes = cluster.metric(3, "klamm_log_set_aside_bytes");
+        let status = output(&cluster, "status", "").await;
+        assert!(
+            status.contains(&format!("Broker 3 has set aside {bytes} bytes of committed")),
+            "{status}"
+        );
+        let paths = files(&cluster, 3, "", ".committed.log");
+        let arguments = ["--print-data-log", "--files", paths[0].to_str().unwrap()].map(str::to_owned);
+        let (_, dump, _) = run_tool(cluster.hosts[3].io(), "dump-log", &arguments).await;
+        assert!(dump.contains(&records[20].1), "{dump}");
+        paths
+            .iter()
+            .for_each(|path| cluster.hosts[3].disk.remove_file(path).unwrap());
+        sleep_seconds(61).await;
+        assert_eq!(cluster.metric(3, "klamm_log_set_aside_bytes"), 0);
+    });
+}
+
+#[test]
+fn records_above_a_stale_high_watermark_are_set_aside_within_the_limit_until_they_expire() {
+    sim::run(1, |simulation| async move {
+        let properties = "replica.high.watermark.checkpoint.interval.ms=600000\nklamm.set.aside.max.bytes=2000\n\
+                          klamm.set.aside.retention.ms=30000";
+        let (cluster, _) = return_late(&simulation, properties).await;
+        assert_eq!(set_aside_offsets(&cluster, ".unconfirmed.log"), Vec::from_iter(20..32));
+        sleep_seconds(61).await;
+        assert!(set_aside_offsets(&cluster, ".log").is_empty());
+    });
+}
+
+#[test]
+fn the_tools_and_the_console_predict_an_unclean_election() {
+    sim::run(1, |simulation| async move {
+        let (mut cluster, mut records) = start(&simulation, "min.insync.replicas=1", 10).await;
+        cluster.stop(2).await;
+        records.extend(cluster.produce("t", 5).await);
+        cluster.stop(3).await;
+        cluster.produce("t", 5).await;
+        cluster.stop(1).await;
+        cluster.extra += "\nklamm.console.listeners=:9080";
+        for broker in [2, 3] {
+            cluster.start_node(broker).await.unwrap();
+        }
+        sleep_seconds(1).await;
+        let election = "--election-type unclean --topic t --partition 0";
+        let preview = output(&cluster, "leader-election", &format!("{election} --dry-run")).await;
+        let manual = include_str!("../../../docs/operating/power-loss.md");
+        assert!(
+            preview.contains("choose broker 3") && manual.contains(&preview),
+            "{preview}"
+        );
+        let status = output(&cluster, "status", "").await;
+        let page = cluster.console_page(2, "/unhealthy").await;
+        for text in [status, page] {
+            let text = Vec::from_iter(text.split_whitespace()).join(" ");
+            assert!(
+                text.contains("The log of broker 3 ends at offset 15 in leader epoch 0"),
+                "{text}"
+            );
+        }
+        let elected = output(&cluster, "leader-election", election).await;
+        assert!(elected.starts_with("Successfully"), "{elected}");
+        assert_eq!(cluster.read("t").await, records);
+    });
+}
+
+#[test]
+fn a_removed_segment_is_reported() {
+    sim::run(1, |simulation| async move {
+        let (mut cluster, _) = start(&simulation, "klamm.scrub.interval.ms=2000", 20).await;
+        cluster.stop(3).await;
+        for broker in [2, 3] {
+            let segments = files(&cluster, broker, "t-0", ".log");
+            cluster.hosts[broker].disk.remove_file(&segments[1]).unwrap();
+        }
+        cluster.start_node(3).await.unwrap();
+        sleep_seconds(8).await;
+        let counts = [1, 2, 3].map(|broker| cluster.metric(broker, "klamm_log_replicas_with_missing_segments"));
+        assert_eq!(counts, [0, 1, 1]);
+        let status = output(&cluster, "status", "").await;
+        assert!(
+            status.contains("Broker 3 has no segment with the offsets 6 to 11 of t-0"),
+            "{status}"
+        );
+    });
+}
+
+#[test]
+fn a_stop_does_not_rely_on_replicas_with_corrupt_segments() {
+    sim::run(1, |simulation| async move {
+        let (cluster, _) = start(&simulation, "klamm.scrub.interval.ms=2000", 20).await;
+        let is_safe = async || {
+            output(&cluster, "status", "--safe-to-stop 1 --json")
+                .await
+                .replace(' ', "")
+                .contains("\"safe\":true")
+        };
+        sleep_seconds(2).await;
+        assert!(is_safe().await);
+        for broker in 1..=3 {
+            let segments = files(&cluster, broker, "t-0", ".log");
+            cluster.hosts[broker].disk.flip_bits(&segments[0], 70, 1).unwrap();
+        }
+        sleep_seconds(8).await;
+        assert!(!is_safe().await);
+    });
+}
