@@ -73,7 +73,8 @@ impl Decider<'_> {
         let current = self.reconcile(&after, &target, group_epoch != epochs.group_epoch);
         self.initialize_partitions(&uninitialized, group_epoch);
 
-        let may_have_missed_partitions = !current.assigned.is_empty() && has_reconnected(self, &member_id, context);
+        let may_have_missed_partitions =
+            request.member_epoch != before.current.epoch && has_reconnected(self, &member_id, context);
         let pace = HeartbeatPace::of_member(!is_joining && uninitialized.is_empty());
         let heartbeat_interval_ms = renew_session(self, &member_id, context, pace);
         let must_send_assignment = is_joining
