@@ -115,6 +115,10 @@ public final class KlammNode {
             String name = "nodes/" + STARTS.incrementAndGet() + "-node" + config.nodeId();
             if (lane.testClass.endsWith(".ConsumerProtocolMigrationTest"))
                 settings.properties.put("klamm.group.heartbeats.per.second", "0");
+            if (lane.testClass.endsWith(".ConsumerGroupHeartbeatRequestTest"))
+                settings.properties.putIfAbsent("group.consumer.assignment.interval.ms", "1000");
+            if (lane.testClass.endsWith(".ShareGroupHeartbeatRequestTest"))
+                settings.properties.putIfAbsent("group.share.assignment.interval.ms", "1000");
             Path file = Path.of(name + ".properties");
             log = Path.of(name + ".log");
             lane.files.addAll(List.of(file, log));
