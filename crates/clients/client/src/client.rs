@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 
 use crate::outage::{OutageCallback, OutageMonitor};
 use crate::retry::Retry;
-use crate::{ClientError, ClusterView, Connection, ConnectionConfig, UnknownView, requests};
+use crate::{ClientError, ClusterView, Connection, ConnectionConfig, UnknownView, open_with_retries, requests};
 
 /// The bootstrap servers, timeouts and retry settings of a client.
 #[derive(Clone, Debug)]
@@ -33,6 +33,8 @@ pub struct ClientConfig {
     pub on_outage: Option<OutageCallback>,
     /// Whether a call fails immediately if the client has no SASL settings and the listener requires SASL.
     pub detects_missing_sasl: bool,
+    /// The number of retries of a failed authentication. A client with retries also opens one connection per node at a time.
+    pub authentication_retries: u32,
 }
 
 /// Whether the bootstrap servers are brokers or controllers.
@@ -86,6 +88,8 @@ struct ClusterState {
     nodes: BTreeMap<i32, ClusterNode>,
     controller: Option<i32>,
     connections: BTreeMap<Endpoint, Connection>,
+    /// The locks that serialize the attempts to connect to each node.
+    connecting: BTreeMap<Endpoint, Arc<tokio::sync::Mutex<()>>>,
     /// Whether any connection has ever succeeded.
     has_connected: bool,
     /// Whether a broker has failed to forward a request. Controller requests then go to the broker that Metadata reports
@@ -112,6 +116,7 @@ impl ClientConfig {
             retry_backoff_max: Duration::from_secs(1),
             on_outage: None,
             detects_missing_sasl: false,
+            authentication_retries: 0,
         }
     }
 }
@@ -403,7 +408,29 @@ impl Client {
         })
     }
 
+    /// Waits for another task's attempt to connect. The wait is limited, so that attempts on a silent node do not add up.
+    async fn wait_for_turn(&self, endpoint: &Endpoint) -> Option<tokio::sync::OwnedMutexGuard<()>> {
+        if self.0.config.authentication_retries == 0 {
+            return None;
+        }
+        let turn = self
+            .0
+            .state
+            .lock()
+            .connecting
+            .entry(endpoint.clone())
+            .or_default()
+            .clone();
+        Box::pin(time::timeout(
+            self.0.config.connection.connect_timeout,
+            turn.lock_owned(),
+        ))
+        .await
+        .ok()
+    }
+
     async fn open_connection(&self, endpoint: &Endpoint) -> Result<Connection, ClientError> {
+        let _turn = self.wait_for_turn(endpoint).await;
         let existing = self
             .0
             .state
@@ -415,9 +442,14 @@ impl Client {
         if let Some(connection) = existing {
             return Ok(connection);
         }
-        let config = self.0.config.connection.clone();
+        let config = &self.0.config;
         let io = &self.0.io;
-        let connecting = Connection::open(io, &endpoint.host, endpoint.port, config);
+        let connecting = Box::pin(open_with_retries(
+            io,
+            endpoint,
+            &config.connection,
+            config.authentication_retries,
+        ));
         let connection = self.0.outage_monitor.watch(io, endpoint, connecting).await?;
         let mut state = self.0.state.lock();
         state.has_connected = true;

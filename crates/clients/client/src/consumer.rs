@@ -17,6 +17,7 @@ use klamm_types::{ErrorCode, TopicName, TopicPartition};
 use crate::fetch::{fetch_partition, fetch_topic};
 use crate::in_flight::InFlight;
 use crate::leader_cache::LeaderCache;
+use crate::offsets::Visibility;
 use crate::offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, ListedOffsets};
 use crate::{Client, ClientError, Target};
 
@@ -222,9 +223,12 @@ impl PartitionConsumer {
         // are still missing are requested again before the next fetch.
         let missing: Vec<TopicPartition> = timestamps.keys().cloned().collect();
         let mut listed = ListedOffsets::new();
-        let lookup = self
-            .client
-            .list_offsets_once(&missing, &timestamps, self.config.isolation, &mut listed);
+        let lookup = self.client.list_offsets_once(
+            &missing,
+            &timestamps,
+            Visibility::Consumer(self.config.isolation),
+            &mut listed,
+        );
         match lookup.await {
             Err(error) if !error.is_retriable() => return Err(error),
             // Even after a retriable failure, use the offsets from the brokers that did respond.

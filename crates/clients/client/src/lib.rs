@@ -11,6 +11,7 @@
 
 pub mod acl_requests;
 mod admin;
+mod authentication_retry;
 mod authenticator;
 mod batch;
 mod client;
@@ -56,6 +57,7 @@ pub use admin::{
     QuorumDescription, Reassignment, Replica, ReplicaDirectories, ShareOffset, SingleBroker, TopicDescription,
     create_topics_request, new_topic, resource_type,
 };
+pub use authentication_retry::open_with_retries;
 pub use client::{Client, ClientConfig, ClusterNode, Endpoint, EndpointKind, Target};
 pub use connection::Connection;
 pub use connection_config::{ConnectionConfig, ConnectionCounters};

@@ -24,6 +24,14 @@ pub struct ListedOffset {
 /// The result or error for each partition.
 pub type ListedOffsets = BTreeMap<TopicPartition, Result<ListedOffset, ErrorCode>>;
 
+/// The part of a log that a lookup covers.
+#[derive(Clone, Copy)]
+pub(crate) enum Visibility {
+    Consumer(IsolationLevel),
+    /// The whole log, including the records above the high watermark.
+    Replica,
+}
+
 impl Client {
     /// Looks up an offset for each partition, by timestamp or by one of the special timestamps. Retriable partition
     /// errors are retried with fresh metadata until the call times out.
@@ -32,7 +40,7 @@ impl Client {
         timestamps: &BTreeMap<TopicPartition, i64>,
         isolation: IsolationLevel,
     ) -> Result<ListedOffsets, ClientError> {
-        self.list_offsets_waiting(timestamps, isolation, self.config().call_timeout)
+        self.list_offsets_waiting(timestamps, Visibility::Consumer(isolation), self.config().call_timeout)
             .await
     }
 
@@ -43,14 +51,25 @@ impl Client {
         timestamps: &BTreeMap<TopicPartition, i64>,
         isolation: IsolationLevel,
     ) -> Result<ListedOffsets, ClientError> {
-        self.list_offsets_waiting(timestamps, isolation, LEADER_WAIT).await
+        self.list_offsets_waiting(timestamps, Visibility::Consumer(isolation), LEADER_WAIT)
+            .await
+    }
+
+    /// Like [`Self::list_available_offsets`], for the leaders' log end offsets.
+    pub async fn list_log_end_offsets(&self, partitions: &[TopicPartition]) -> Result<ListedOffsets, ClientError> {
+        let timestamps = partitions
+            .iter()
+            .map(|partition| (partition.clone(), LATEST_TIMESTAMP))
+            .collect();
+        self.list_offsets_waiting(&timestamps, Visibility::Replica, LEADER_WAIT)
+            .await
     }
 
     /// Looks up offsets, and waits up to `leader_wait` for partitions that have no leader in the metadata.
     async fn list_offsets_waiting(
         &self,
         timestamps: &BTreeMap<TopicPartition, i64>,
-        isolation: IsolationLevel,
+        visibility: Visibility,
         leader_wait: Duration,
     ) -> Result<ListedOffsets, ClientError> {
         let clock = self.io().clock.clone();
@@ -61,7 +80,7 @@ impl Client {
         let mut missing: Vec<TopicPartition> = timestamps.keys().cloned().collect();
         while !missing.is_empty() {
             let outcome = self
-                .list_offsets_once(&missing, timestamps, isolation, &mut listed)
+                .list_offsets_once(&missing, timestamps, visibility, &mut listed)
                 .await;
             let now = clock.monotonic();
             missing.retain(|tp| match listed.get(tp) {
@@ -86,9 +105,13 @@ impl Client {
         &self,
         missing: &[TopicPartition],
         timestamps: &BTreeMap<TopicPartition, i64>,
-        isolation: IsolationLevel,
+        visibility: Visibility,
         listed: &mut ListedOffsets,
     ) -> Result<(), ClientError> {
+        let (replica_id, isolation) = match visibility {
+            Visibility::Consumer(isolation) => (-1, isolation),
+            Visibility::Replica => (DEBUGGING_REPLICA_ID, IsolationLevel::ReadUncommitted),
+        };
         let mut names: Vec<String> = missing.iter().map(|tp| tp.topic.to_string()).collect();
         names.dedup();
         let mut leader_cache = LeaderCache::default();
@@ -118,7 +141,7 @@ impl Client {
                 ..ListOffsetsTopic::default()
             });
             let request = ListOffsetsRequest {
-                replica_id: -1,
+                replica_id,
                 isolation_level: isolation as i8,
                 topics: topics.collect(),
                 timeout_ms: i32::try_from(self.config().connection.request_timeout.as_millis()).unwrap_or(i32::MAX),
@@ -145,3 +168,5 @@ impl Client {
 /// The time that [`Client::list_available_offsets`] waits for a leader. It covers an election and the propagation of a new
 /// topic to all brokers.
 const LEADER_WAIT: Duration = Duration::from_secs(1);
+/// `ListOffsetsRequest.DEBUGGING_REPLICA_ID`, which needs only a consumer's permissions.
+const DEBUGGING_REPLICA_ID: i32 = -2;
