@@ -177,7 +177,7 @@ impl GroupCoordinator {
             }
             GroupCall::StreamsTopologyDescription(request) => soft.streams.update_description(&request, decision),
             GroupCall::SharePartitions(id) => share::partitions(&id, store),
-            GroupCall::AlterShareGroupOffsets(request) => soft.share.alter_offsets(context.token, &request, decision),
+            GroupCall::AlterShareGroupOffsets(request) => soft.share.alter_offsets(context, &request, decision),
             GroupCall::DeleteShareGroupOffsets(request) => soft.share.delete_offsets(context.token, &request, decision),
             GroupCall::ShareStateChanged(outcome) => soft.share.finish(&outcome, decision),
             GroupCall::OffsetCommit(request) => commit_offsets(context, &request, &soft.classic, decision),

@@ -48,6 +48,7 @@ pub struct RequestContext {
     pub random: [u8; 16],
     /// Restricts regex subscriptions to the topics that the client may describe.
     pub describable: DescribableTopics,
+    /// The fence of a mirror's commit. Such a commit may change the offsets of any topic to which no member subscribes.
     pub precondition: Option<Arc<dyn Precondition>>,
 }
 

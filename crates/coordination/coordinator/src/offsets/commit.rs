@@ -16,6 +16,7 @@ use klamm_protocol::messages::txn_offset_commit_response::{
 };
 use klamm_types::{ErrorCode, Timestamp, Uuid};
 
+use super::delete::is_subscribed;
 use crate::decision::DecisionContext;
 use crate::group::classic::ClassicGroups;
 use crate::group::consumer::OffsetCommitPermit;
@@ -64,7 +65,12 @@ fn try_commit_offsets(
         is_transactional: false,
         api_version: context.api_version,
     };
-    let permit = check_commit(&request.group_id, &sender, classic, decision.store)?;
+    let permit = match check_commit(&request.group_id, &sender, classic, decision.store) {
+        Err(ErrorCode::UNKNOWN_MEMBER_ID) if is_mirror_of_other_topics(context, request, classic, decision.store) => {
+            None
+        }
+        checked => checked?,
+    };
     let expires_at = match request.retention_time_ms {
         DEFAULT_RETENTION => None,
         retention_ms => Some(now.plus_ms(retention_ms)),
@@ -110,6 +116,17 @@ fn try_commit_offsets(
         topics,
         ..Default::default()
     })
+}
+
+/// Returns whether a mirror commits only for topics that no member reads, so that a group's topics can migrate in waves.
+fn is_mirror_of_other_topics(
+    context: &RequestContext,
+    request: &OffsetCommitRequest,
+    classic: &ClassicGroups,
+    store: &GroupStore,
+) -> bool {
+    let mut topics = request.topics.iter();
+    context.precondition.is_some() && !topics.any(|topic| is_subscribed(&request.group_id, &topic.name, classic, store))
 }
 
 pub(crate) fn commit_transactional_offsets(

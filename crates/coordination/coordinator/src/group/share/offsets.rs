@@ -25,19 +25,22 @@ use crate::decision::DecisionContext;
 use crate::group::Group;
 use crate::group::modern::{ModernGroup, Rejection};
 use crate::store::GroupStore;
-use crate::{GroupResponse, Token};
+use crate::{GroupResponse, RequestContext, Token};
 
 impl ShareGroups {
     /// Handles AlterShareGroupOffsets. Creates the group if necessary, so that offsets can be set before any member joins.
     pub(crate) fn alter_offsets(
         &mut self,
-        token: Token,
+        context: &RequestContext,
         request: &AlterShareGroupOffsetsRequest,
         decision: &mut DecisionContext<'_>,
     ) -> GroupResponse {
         let altered = self.decide(&request.group_id, true, decision, |decider| {
-            decider.check_empty()?;
-            Ok(decider.alter_offsets(token, request))
+            let mut topics = request.topics.iter();
+            if context.precondition.is_none() || topics.any(|topic| decider.group.is_subscribed_to(&topic.topic_name)) {
+                decider.check_empty()?;
+            }
+            Ok(decider.alter_offsets(context.token, request))
         });
         let error_response = |rejection: Rejection| AlterShareGroupOffsetsResponse {
             error_code: rejection.error.0,
