@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use klamm_io::Io;
-use object_store::RetryConfig;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, AwsCredential, AwsCredentialProvider};
+use object_store::client::HttpConnector;
+use object_store::{ClientOptions, RetryConfig};
 
+use crate::assumed_role::{AssumedRole, AwsRole};
 use crate::http::Connector;
 use crate::{CloudSettings, Provider, s3};
 
@@ -44,6 +46,18 @@ impl AwsCredentialChain {
         let builder = builder.with_retry(retry).with_http_connector(Connector::new(io));
         let [client, _] = s3::build(builder, &settings.bucket).map_err(|error| error.to_string())?;
         Ok(Self(client.credentials().clone()))
+    }
+
+    /// Returns the chain that uses these credentials to assume `role`.
+    pub fn assume_role(self, io: &Io, role: AwsRole) -> Result<Self, String> {
+        let http = Connector::new(io).connect(&ClientOptions::new().with_allow_http(true));
+        Ok(Self(Arc::new(AssumedRole {
+            io: io.clone(),
+            http: http.map_err(|error| error.to_string())?,
+            caller: self.0,
+            role,
+            current: Default::default(),
+        })))
     }
 
     /// Returns the current credentials. Temporary ones are cached until shortly before they expire.

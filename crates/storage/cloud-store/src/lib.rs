@@ -4,6 +4,7 @@
 //! so the simulator uses a simulated bucket instead. The connections use `klamm-io` and `klamm-tls`, with the node's default
 //! trust store and proxy settings.
 
+mod assumed_role;
 mod aws_credentials;
 mod credentials_file;
 mod external_account;
@@ -19,6 +20,7 @@ use std::sync::Arc;
 use klamm_io::Io;
 use klamm_io::object_store::ObjectStore;
 
+pub use assumed_role::AwsRole;
 pub use aws_credentials::AwsCredentialChain;
 pub use http_options::is_ignored_option;
 pub use settings::{CloudSettings, Provider};

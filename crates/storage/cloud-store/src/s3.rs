@@ -42,7 +42,7 @@ fn bucket_url(builder: &AmazonS3Builder, bucket: &str) -> String {
     }
 }
 
-fn is_in_china(region: &str) -> bool {
+pub(crate) fn is_in_china(region: &str) -> bool {
     region.starts_with("cn-")
 }
 
