@@ -178,6 +178,8 @@ coverage! {
     RecreationReported "recreated source topics reported";
     TruncationReported "truncated sources reported";
     Promoted "promotions checked";
+    PromotionCancelled "unfinished promotions cancelled";
+    PromotedAfterDeletion "promotions from a source that had deleted records";
     PromotionRejected "promotions rejected for a reason";
     FailedOver "failovers checked";
     FailoverAborted "partitions in which a failover aborted a transaction";

@@ -13,7 +13,7 @@ use klamm_protocol::messages::InitProducerIdRequest;
 use klamm_records::{BatchSpec, Compression};
 
 use super::eventually;
-use super::plan::{SOURCE, Topic};
+use super::plan::{GROUP, SOURCE, Topic};
 use super::site::Site;
 use super::snapshot::Entry;
 use super::topic_client::TopicClient;
@@ -99,6 +99,9 @@ impl<'a> Application<'a> {
         let snapshots = self.client.read().await?;
         for write in &self.acknowledged {
             let snapshot = &snapshots[write.partition as usize];
+            if self.client.topic == Topic::Retained && write.offset < snapshot.start {
+                continue;
+            }
             let found = snapshot.entries.get(&write.offset);
             ensure!(
                 found.map(Entry::value) == Some(write.value.as_deref()),
@@ -132,6 +135,20 @@ impl<'a> Application<'a> {
         producer.writes.extend(writes);
         self.transactional = Some(producer);
         Ok(())
+    }
+
+    /// Creates the topic, and replaces a committed offset in a transaction that stays open.
+    pub(super) async fn leave_commit_pending(&mut self) -> Result<()> {
+        self.client.create().await?;
+        self.client.commit_offset(0, 0).await?;
+        let producer = self.init_producer(true).await?;
+        let name = self.client.topic.name();
+        let request = requests::commit_txn_offset(name, producer.id, producer.epoch, GROUP, name, 1);
+        let response = self
+            .client
+            .call(Route::Coordinator(GROUP), &request, TRANSACTION_VERSION)
+            .await?;
+        self.client.check(response.topics[0].partitions[0].error_code)
     }
 
     async fn step(&mut self) -> Result<()> {

@@ -1,6 +1,10 @@
 //! Runs `klamm mirror` against a destination, and reads its JSON output.
 
+use std::time::Duration;
+
 use anyhow::{Result, anyhow};
+use klamm_io::time;
+use klamm_metadata::ConfigResource;
 use serde_json::Value;
 
 use super::eventually;
@@ -34,9 +38,48 @@ impl<'a> Commands<'a> {
         CommandResult { output, json }
     }
 
+    /// Starts a promotion, kills it once it has stopped the copying, and tries to cancel it.
+    pub(super) async fn cancel_promotion(&mut self, topic: &str) -> CommandResult {
+        let site = self.shell.context;
+        let is_promoting = || {
+            let resource = ConfigResource::default_broker();
+            site.metadata()
+                .image
+                .configs
+                .for_resource(&resource)
+                .any(|(key, _)| key.contains(".promoting.") && key.ends_with(topic))
+        };
+        let stopped = async {
+            while !is_promoting() {
+                time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        let options = format!("--topics {topic}");
+        tokio::select! {
+            biased;
+            () = stopped => {}
+            _ = self.run("promote", &options) => {}
+        }
+        self.shell.host.kill();
+        self.run("promote", &format!("{options} --cancel")).await
+    }
+
     /// Repeats an action until it succeeds.
     pub(super) async fn require(&mut self, action: &str, options: &str) -> Result<()> {
         eventually(action, async || self.run(action, options).await.check()).await
+    }
+
+    /// Sets the quota of mirrors that read this cluster.
+    pub(super) async fn set_quota(&mut self, bytes_per_second: u64) -> Result<()> {
+        let line = format!("configs --alter --client klamm-mirror --add-config consumer_byte_rate={bytes_per_second}");
+        eventually("set the quota", async || {
+            self.shell
+                .run(&line)
+                .await
+                .to_result()
+                .map_err(|output| anyhow!(output))
+        })
+        .await
     }
 
     pub(super) async fn create(&mut self, source: &Site, options: &str) -> Result<()> {
@@ -48,6 +91,16 @@ impl<'a> Commands<'a> {
 impl CommandResult {
     pub(super) fn check(&self) -> Result<()> {
         self.output.to_result().map_err(|output| anyhow!(output))
+    }
+
+    /// Returns whether a promotion has completed, with or without a proof.
+    pub(super) fn is_promoted(&self) -> bool {
+        self.json["problems"].as_array().is_some_and(Vec::is_empty)
+    }
+
+    pub(super) fn has_proven(&self, check: &str) -> bool {
+        let mut items = self.json["checklist"].as_array().into_iter().flatten();
+        items.any(|item| item["check"] == check && item["result"] == "proven")
     }
 
     /// Returns whether the command failed with a definite result, rather than for lack of information.

@@ -70,7 +70,7 @@ impl<'a> Migration<'a> {
         self.at_source.run_during(operate).await?;
         if !is_early {
             is_healed.wait_for(|is_healed| *is_healed).await?;
-            if self.topic == Topic::Purged {
+            if self.topic.may_lose_tombstones() {
                 // An open transaction would hide the last values from the checker, but not from `verify`.
                 self.at_source.close().await?;
             }

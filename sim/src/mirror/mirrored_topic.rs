@@ -7,7 +7,7 @@ use klamm_io::time;
 use klamm_records::BatchSpec;
 
 use super::commands::{CommandResult, Commands};
-use super::plan::Topic;
+use super::plan::{SOURCE, Topic};
 use super::site::Site;
 use super::snapshot::{Entry, Removal, Snapshot};
 use super::topic_client::TopicClient;
@@ -21,6 +21,7 @@ pub(super) struct MirroredTopic<'a> {
     pub(super) commands: Commands<'a>,
     world: &'a World,
     topic: Topic,
+    /// Whether the copy may delete the records that the source has deleted, which every promotion does.
     follows_log_start: bool,
     /// Whether the source may have removed or replaced records, which alone excuses a gap or a failure.
     may_fail: bool,
@@ -39,7 +40,7 @@ impl<'a> MirroredTopic<'a> {
             world: &destination.world,
             topic,
             follows_log_start,
-            may_fail: matches!(topic, Topic::Expiring | Topic::Unclean),
+            may_fail: matches!(topic, Topic::Expiring | Topic::Unclean | Topic::Retained),
             deleted_below: 0,
             observed: Vec::new(),
         }
@@ -132,7 +133,8 @@ impl<'a> MirroredTopic<'a> {
             if status.json["topics"][0]["state"] == "paused" {
                 self.run("resume").await.check()?;
             }
-            if self.topic == Topic::Purged && self.run("verify").await.reports(self.topic.name(), MISSED_REMOVALS) {
+            if self.topic.may_lose_tombstones() && self.run("verify").await.reports(self.topic.name(), MISSED_REMOVALS)
+            {
                 return self.check_missed_removal(&status).await.map(|()| false);
             }
             self.check_caught_up()
@@ -149,9 +151,18 @@ impl<'a> MirroredTopic<'a> {
         .await
     }
 
-    /// Promotes the topic. Returns `false` if the command fails with a cause: the source lost or received records.
+    /// Promotes the topic. Returns `false` if the command fails with a cause: the source received records, or the logs
+    /// differ. A lasting rejection of a safe promotion is a violation.
     pub(super) async fn promote(&mut self) -> Result<bool> {
         let before = eventually("read the source", async || self.source.read().await).await?;
+        self.follows_log_start = true;
+        if self.world.random.one_in(4) {
+            let cancelled = self.commands.cancel_promotion(self.topic.name()).await;
+            self.world.counters.add(
+                Coverage::PromotionCancelled,
+                cancelled.json["topics"][0].is_string().into(),
+            );
+        }
         let is_promoted = eventually("promote", async || {
             let mut result = self.run("promote").await;
             // The source can compact a transaction while a fault or a pause keeps it open in the copy.
@@ -159,20 +170,22 @@ impl<'a> MirroredTopic<'a> {
                 let options = format!("--topics {} --accept-gaps", self.topic.name());
                 result = self.commands.run("promote", &options).await;
             }
-            if result.output.is_success() {
+            if result.is_promoted() {
+                self.check_proof(&result);
                 return Ok(true);
             }
+
             let now = self.source.read().await?;
             let is_idle = now
                 .iter()
                 .map(|partition| partition.end)
                 .eq(before.iter().map(|partition| partition.end));
-            if !is_idle || self.may_fail && result.is_rejected() {
+            if !is_idle || self.may_fail && result.is_rejected() && self.is_promotion_unsafe(&result, &now).await? {
                 return Ok(false);
             }
             // The request of a killed `pause` can take effect late.
             self.run("resume").await;
-            result.check().map(|()| true)
+            result.check().context("the promotion would be safe").map(|()| true)
         })
         .await?;
         if is_promoted {
@@ -187,6 +200,39 @@ impl<'a> MirroredTopic<'a> {
             Coverage::PromotionRejected
         });
         Ok(is_promoted)
+    }
+
+    /// Reports a wrong exit code, and a check that is unproven although the source has lost no record.
+    fn check_proof(&self, result: &CommandResult) {
+        // A delayed commit can reach the former source of a reversed topic.
+        let is_provable = !self.may_fail && self.source.site.name == SOURCE;
+        let is_proven = ["log-starts", "group-offsets", "access"]
+            .iter()
+            .all(|check| result.has_proven(check))
+            && (self.topic.is_compacted() || result.has_proven("records"));
+        if (is_provable && !is_proven) || result.json["proven"] != result.output.is_success() {
+            self.world
+                .verdict
+                .report(CHECKER, format!("the promotion has a wrong verdict: {}", result.output));
+        }
+    }
+
+    /// Returns whether a client of the idle source would see a difference that no further copying removes.
+    async fn is_promotion_unsafe(&mut self, result: &CommandResult, sources: &[Snapshot]) -> Result<bool> {
+        // Even an equal log is another one after a truncation or a re-creation.
+        if self.topic.may_diverge() {
+            return Ok(true);
+        }
+        let has_failed = self.topic.is_compacted() && result.reports(self.topic.name(), &["failure"]);
+        Ok(self.copy.read().await?.iter().zip(sources).any(|(copy, source)| {
+            let removal = if self.topic.is_compacted() {
+                Removal::Compaction
+            } else {
+                Removal::Below(source.start)
+            };
+            (has_failed || copy.end == source.end)
+                && (copy.last_stable_offset < copy.end || copy.check_identical(source, removal).is_err())
+        }))
     }
 
     pub(super) async fn fail_over(&mut self) -> Result<()> {
@@ -233,6 +279,18 @@ impl<'a> MirroredTopic<'a> {
         for (partition, (copy, source)) in copies.iter().zip(&sources).enumerate() {
             self.check_complete(partition, copy, source, source)
                 .with_context(|| format!("partition {partition}"))?;
+        }
+        if !self.topic.is_compacted() && copies.iter().any(Snapshot::has_gap) {
+            // A gap of the first copy is no problem in the status, but a failover must name it.
+            let preview = self
+                .commands
+                .run("failover", &format!("--topics {} --dry-run", self.topic.name()))
+                .await;
+            ensure!(
+                preview.lists("notes", self.topic.name(), &["gap"]),
+                "no gap in {}",
+                preview.output
+            );
         }
         self.observed.push(copies);
         Ok(())
@@ -288,7 +346,17 @@ impl<'a> MirroredTopic<'a> {
         copies.iter().try_for_each(Snapshot::check_transactions_ended)?;
         for (partition, (copy, source)) in copies.iter().zip(&sources).enumerate() {
             let result = match promoted.get(partition) {
-                Some(before) => self.check_complete(partition, copy, before, source),
+                Some(before) => {
+                    ensure!(
+                        copy.start >= before.start.min(source.start),
+                        "the copy starts at {}, before its source",
+                        copy.start
+                    );
+                    self.world
+                        .counters
+                        .add(Coverage::PromotedAfterDeletion, (before.start > 0).into());
+                    self.check_complete(partition, copy, before, source)
+                }
                 None => self.check_partial(partition, copy, source),
             };
             result.with_context(|| format!("partition {partition}"))?;
@@ -358,6 +426,9 @@ impl<'a> MirroredTopic<'a> {
     fn removal(&self, partition: usize) -> Removal {
         if self.topic.is_compacted() {
             return Removal::Compaction;
+        }
+        if self.topic == Topic::Retained {
+            return Removal::Retention;
         }
         Removal::Below(if partition == 0 { self.deleted_below } else { 0 })
     }

@@ -23,6 +23,7 @@ use futures_util::future::try_join_all;
 use klamm_io::watch;
 use klamm_io::{sim, time};
 
+use self::application::Application;
 use self::commands::Commands;
 use self::faults::Nodes;
 use self::migration::Migration;
@@ -86,6 +87,13 @@ async fn run_phases(plan: &Plan, sites: &[Site; 2], [source, destination]: &mut 
     let existing = migrations.iter_mut().filter(|migration| migration.topic != Topic::Late);
     try_join_all(existing.map(Migration::prepare)).await?;
 
+    if let Some(quota) = plan.quota {
+        Commands::new(&sites[0], "administrator").set_quota(quota).await?;
+    }
+    if plan.has_unrelated_transaction {
+        let mut unrelated = Application::new(&sites[0], Topic::Unrelated);
+        eventually("open a transaction", async || unrelated.leave_commit_pending().await).await?;
+    }
     let mut commands = Commands::new(&sites[1], "owner");
     let options = plan.create_options();
     with_fault(destination, random.one_in(4), commands.create(&sites[0], &options)).await?;
@@ -99,7 +107,7 @@ async fn run_phases(plan: &Plan, sites: &[Site; 2], [source, destination]: &mut 
         migration.run(plan, is_healed.subscribe()).await
     });
     tokio::try_join!(inject_faults, migrate)?;
-    sites[0].check_metadata_unchanged(&plan.topics)?;
+    sites[0].check_metadata_unchanged(&[&plan.topics[..], &[Topic::Unrelated]].concat())?;
 
     if random.one_in(2) && migrations[0].is_reversible().await? {
         let reverse = Box::pin(migrations[0].reverse());

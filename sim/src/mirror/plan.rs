@@ -11,6 +11,10 @@ use crate::swarm::Swarm;
 pub struct Plan {
     pub topics: Vec<Topic>,
     pub follows_log_start: bool,
+    /// The source's `consumer_byte_rate` for the mirror.
+    pub quota: Option<u64>,
+    /// Whether a transaction has a pending offset commit for [`Topic::Unrelated`] during the whole run.
+    pub has_unrelated_transaction: bool,
     /// Whether the mirror names its topics and groups. Compiling the default patterns takes about a tenth of a run's CPU time.
     pub lists_names: bool,
     /// The time during which new faults start.
@@ -33,6 +37,10 @@ pub enum Topic {
     Purged,
     /// The operator deletes records.
     Trimmed,
+    /// Both clusters expire records within seconds.
+    Retained,
+    /// The mirror excludes the topic.
+    Unrelated,
     Recreated,
     /// The topic permits unclean elections.
     Unclean,
@@ -42,7 +50,16 @@ impl Plan {
     pub fn draw(seed: u64) -> Self {
         let random = SimRandom::new(seed).fork("mirror");
         let compacted = choose(&random.fork("compacted"), &[Topic::Expiring, Topic::Purged]);
-        let lossy = choose(&random, &[compacted, Topic::Trimmed, Topic::Recreated, Topic::Unclean]);
+        let lossy = choose(
+            &random,
+            &[
+                compacted,
+                Topic::Trimmed,
+                Topic::Retained,
+                Topic::Recreated,
+                Topic::Unclean,
+            ],
+        );
         let source_nodes = if lossy == Topic::Unclean || random.one_in(4) {
             3
         } else {
@@ -51,6 +68,8 @@ impl Plan {
         Self {
             topics: vec![Topic::Stable, choose(&random, &[Topic::Late, Topic::Compacted]), lossy],
             follows_log_start: random.one_in(3),
+            quota: choose(&random.fork("quota"), &[None, None, Some(3000), Some(10_000)]),
+            has_unrelated_transaction: random.fork("unrelated").one_in(2),
             lists_names: !random.fork("names").one_in(4),
             duration: Duration::from_secs(random.between(6, 12)),
             source: draw_swarm(&random, SOURCE, source_nodes),
@@ -61,15 +80,15 @@ impl Plan {
     /// Returns the options of `klamm mirror create`.
     pub(super) fn create_options(&self) -> String {
         let names = Vec::from_iter(self.topics.iter().map(|topic| topic.name())).join("|");
-        let mut options = String::new();
+        let mut options = "--exclude-topics unrelated ".to_owned();
         options.extend(self.follows_log_start.then_some("--follow-log-start "));
-        options.extend(self.lists_names.then(|| format!("--topics {names} --groups {names}")));
+        options.extend(self.lists_names.then(|| format!("--topics {names} --groups {GROUP}")));
         options
     }
 }
 
 impl Topic {
-    /// Returns the name of the topic, which is also that of its group and its transactional ID.
+    /// Returns the name of the topic, which is also that of its transactional ID.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Stable => "stable",
@@ -78,6 +97,8 @@ impl Topic {
             Self::Expiring => "expiring",
             Self::Purged => "purged",
             Self::Trimmed => "trimmed",
+            Self::Retained => "retained",
+            Self::Unrelated => "unrelated",
             Self::Recreated => "recreated",
             Self::Unclean => "unclean",
         }
@@ -86,7 +107,8 @@ impl Topic {
     /// Returns the configs, sorted by name.
     pub(super) fn configs(self) -> &'static [(&'static str, &'static str)] {
         match self {
-            Self::Stable | Self::Trimmed | Self::Recreated => &[],
+            Self::Stable | Self::Trimmed | Self::Recreated | Self::Unrelated => &[],
+            Self::Retained => &[("retention.ms", "3000"), ("segment.ms", "700")],
             Self::Late => &[("message.timestamp.type", "LogAppendTime")],
             Self::Compacted => &[
                 ("cleanup.policy", "compact"),
@@ -110,6 +132,10 @@ impl Topic {
 
     pub(super) fn is_compacted(self) -> bool {
         matches!(self, Self::Compacted | Self::Expiring | Self::Purged)
+    }
+
+    pub(super) fn may_lose_tombstones(self) -> bool {
+        matches!(self, Self::Expiring | Self::Purged)
     }
 
     /// Returns whether the source may reuse an offset for another record.
@@ -147,3 +173,5 @@ pub(super) fn draw_swarm(random: &SimRandom, site: &str, nodes: usize) -> Swarm 
 
 pub(super) const SOURCE: &str = "source";
 pub(super) const DESTINATION: &str = "destination";
+/// The group of all topics, which therefore moves in waves.
+pub(super) const GROUP: &str = "application";

@@ -59,7 +59,7 @@ fn records_that_are_deleted_during_a_pause_are_reported() {
         pause(&mut migration).await?;
         migration.at_source.write_each_kind().await?;
         migration.mirrored.trim_source(0).await?;
-        check_loss_is_reported(&mut migration, destination).await
+        check_gap_is_promoted(&mut migration, destination).await
     });
 }
 
@@ -78,7 +78,7 @@ fn a_gap_is_still_reported_after_the_history_is_deleted() {
             let history_id = sites[1].topic("__klamm_mirror")?.id;
             migration.mirrored.copy.delete(history_id).await?;
             migration.at_source.run_during(time::sleep(running_time)).await;
-            check_loss_is_reported(&mut migration, destination).await
+            check_gap_is_promoted(&mut migration, destination).await
         });
     }
 }
@@ -103,7 +103,8 @@ fn tombstones_that_expire_during_a_pause_are_reported() {
             .at_source
             .run_during(time::sleep(Duration::from_secs(10)))
             .await;
-        check_loss_is_reported(&mut migration, destination).await
+        check_report_is_kept(&mut migration, destination).await?;
+        migration.mirrored.promote().await.map(drop)
     });
 }
 
@@ -312,12 +313,23 @@ async fn outgrow_copy(migration: &mut Migration<'_>) -> Result<()> {
     .await
 }
 
-/// Checks that the report survives a restart and prevents a promotion, and that a failover keeps the copy.
-async fn check_loss_is_reported(migration: &mut Migration<'_>, destination: &mut Nodes<'_>) -> Result<()> {
+async fn check_report_is_kept(migration: &mut Migration<'_>, destination: &mut Nodes<'_>) -> Result<()> {
     migration.at_source.close().await?;
     ensure!(!migration.mirrored.converge().await?, "the loss is not reported");
     restart(destination).await?;
     ensure!(!migration.mirrored.converge().await?, "the restart removed the report");
+    Ok(())
+}
+
+async fn check_gap_is_promoted(migration: &mut Migration<'_>, destination: &mut Nodes<'_>) -> Result<()> {
+    check_report_is_kept(migration, destination).await?;
+    ensure!(migration.mirrored.promote().await?);
+    migration.check_destination().await
+}
+
+/// Checks that the report survives a restart and prevents a promotion, and that a failover keeps the copy.
+async fn check_loss_is_reported(migration: &mut Migration<'_>, destination: &mut Nodes<'_>) -> Result<()> {
+    check_report_is_kept(migration, destination).await?;
     ensure!(!migration.mirrored.promote().await?, "the topic was promoted");
     migration.mirrored.fail_over().await?;
     migration.check_destination().await

@@ -15,6 +15,7 @@ pub(super) struct Snapshot {
     /// The offsets that a `read_committed` consumer receives.
     pub(super) committed: BTreeSet<i64>,
     pub(super) last_stable_offset: i64,
+    pub(super) start: i64,
     pub(super) end: i64,
     /// The committed offset of the topic's group.
     pub(super) group_offset: Option<i64>,
@@ -36,6 +37,8 @@ pub(super) enum Entry {
 pub(super) enum Removal {
     Below(i64),
     Compaction,
+    /// The records before either log's start.
+    Retention,
 }
 
 impl Snapshot {
@@ -48,7 +51,7 @@ impl Snapshot {
             source.end
         );
         self.check_entries(source, removal, self.end)?;
-        let Removal::Below(start) = removal else {
+        let Some(start) = self.first_kept_offset(source, removal) else {
             let [copied, original] = [self, source].map(Self::last_values);
             ensure!(copied == original, "the copy has {copied:?}, the source {original:?}");
             return Ok(());
@@ -57,7 +60,7 @@ impl Snapshot {
         if let Some(offset) = differences.find(|offset| **offset >= start) {
             bail!("offset {offset} is committed on only one side");
         }
-        ensure!(!self.has_gap(), "the copy has a gap: {:?}", self.entries.keys());
+
         Ok(())
     }
 
@@ -134,12 +137,21 @@ impl Snapshot {
         first.is_some_and(|first| self.end - first != self.entries.len() as i64)
     }
 
-    fn check_entries(&self, expected: &Self, removal: Removal, end: i64) -> Result<()> {
+    /// Returns the offset from which both logs must have the same entries, or `None` if they are compacted.
+    fn first_kept_offset(&self, other: &Self, removal: Removal) -> Option<i64> {
+        match removal {
+            Removal::Below(start) => Some(start),
+            Removal::Retention => Some(self.start.max(other.start)),
+            Removal::Compaction => None,
+        }
+    }
+
+    fn check_entries(&self, other: &Self, removal: Removal, end: i64) -> Result<()> {
         for offset in 0..end {
-            let [found, expected] = [self, expected].map(|snapshot| snapshot.entries.get(&offset));
-            let is_removable = match removal {
-                Removal::Below(start) => offset < start,
-                Removal::Compaction => found.is_none() || expected.is_none(),
+            let [found, expected] = [self, other].map(|snapshot| snapshot.entries.get(&offset));
+            let is_removable = match self.first_kept_offset(other, removal) {
+                Some(start) => offset < start,
+                None => found.is_none() || expected.is_none(),
             };
             ensure!(
                 is_removable || found == expected,
@@ -210,7 +222,8 @@ mod tests {
         let cases = [
             ("aB+", "aB+", Removal::Below(0), ""),
             ("abc", "..c", Removal::Below(2), ""),
-            ("a.c", "..c", Removal::Below(2), "identical"),
+            ("a.c", "..c", Removal::Below(2), ""),
+            ("a.c", ".bc", Removal::Below(1), "identical prefix kept"),
             ("a-", "abc", Removal::Below(0), "identical kept"),
             ("abc", "ab", Removal::Below(0), "identical prefix"),
             ("axc", "abc", Removal::Below(0), "identical prefix kept unmixed"),

@@ -9,7 +9,7 @@ use klamm_records::control::ControlRecord;
 use klamm_records::{BatchBuilder, BatchSpec, Batches, DecompressionLimits};
 use klamm_types::{PartitionId, Uuid};
 
-use super::plan::Topic;
+use super::plan::{GROUP, Topic};
 use super::site::Site;
 use super::snapshot::{Entry, Snapshot};
 use crate::actors::{list_offsets, read_committed};
@@ -139,8 +139,8 @@ impl<'a> TopicClient<'a> {
 
     pub(super) async fn commit_offset(&mut self, partition: i32, offset: i64) -> Result<()> {
         let name = self.topic.name();
-        let request = requests::commit_offset(name, name, partition, offset);
-        let response = self.call(Route::Coordinator(name), &request, GROUP_VERSION).await?;
+        let request = requests::commit_offset(GROUP, name, partition, offset);
+        let response = self.call(Route::Coordinator(GROUP), &request, GROUP_VERSION).await?;
         self.count(
             Coverage::OffsetCommitted,
             first(&first(&response.topics)?.partitions)?.error_code,
@@ -187,6 +187,7 @@ impl<'a> TopicClient<'a> {
             .await?;
         // In this order, no offset can exceed the end.
         let mut snapshot = Snapshot {
+            start,
             group_offset: self.fetch_group_offset(partition).await?,
             last_stable_offset: self
                 .list_offset(partition, list_offsets::LATEST, READ_COMMITTED)
@@ -229,8 +230,8 @@ impl<'a> TopicClient<'a> {
 
     async fn fetch_group_offset(&mut self, partition: i32) -> Result<Option<i64>> {
         let name = self.topic.name();
-        let request = requests::fetch_offset(name, name, partition);
-        let response = self.call(Route::Coordinator(name), &request, GROUP_VERSION).await?;
+        let request = requests::fetch_offset(GROUP, name, partition);
+        let response = self.call(Route::Coordinator(GROUP), &request, GROUP_VERSION).await?;
         let group = first(&response.groups)?;
         self.check(group.error_code)?;
         let result = first(&first(&group.topics)?.partitions)?;

@@ -66,6 +66,16 @@ impl SecuritySettings {
         Ok(())
     }
 
+    /// Returns the resolved properties, which include the credentials.
+    pub fn properties(&self) -> &Properties {
+        &self.properties
+    }
+
+    /// Shares the tokens of an `earlier` client with the same properties, instead of requesting new ones.
+    pub fn reuse_tokens(&mut self, earlier: &ClientSecurity) {
+        self.security.tokens.clone_from(&earlier.tokens);
+    }
+
     pub fn uses_kerberos(&self) -> bool {
         self.security.sasl.as_ref().is_some_and(|sasl| sasl.kerberos.is_some())
     }

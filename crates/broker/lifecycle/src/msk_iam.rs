@@ -11,7 +11,7 @@
 
 use std::collections::BTreeMap;
 
-use klamm_cloud_store::AwsCredentialChain;
+use klamm_cloud_store::{AwsCredentialChain, AwsRole};
 use klamm_config::{MSK_IAM_HANDLERS, Password, Properties};
 use klamm_io::Io;
 use klamm_oauth::{AwsCredentials, TokenSource};
@@ -40,7 +40,7 @@ pub(crate) fn create_token_source(
     servers: &str,
 ) -> Result<TokenSource, String> {
     // Ignoring these options would authenticate as another identity than the configured one.
-    if let Some(name) = ["awsProfileName", "awsRoleArn"]
+    if let Some(name) = ["awsProfileName", "awsRoleAccessKeyId"]
         .iter()
         .find(|name| options.contains_key(**name))
     {
@@ -70,8 +70,18 @@ pub(crate) fn create_token_source(
         .into_iter()
         .filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned())));
     let uses_instance_profile = option("awsUseInstanceProfile").is_some_and(|flag| flag.eq_ignore_ascii_case("true"));
-    let chain = AwsCredentialChain::new(io, settings.collect(), uses_instance_profile)
+    let mut chain = AwsCredentialChain::new(io, settings.collect(), uses_instance_profile)
         .map_err(|reason| format!("sasl.jaas.config: cannot use MSK IAM: {reason}; {CREDENTIALS_REMEDY}"))?;
+    if let Some(arn) = option("awsRoleArn") {
+        let role = AwsRole {
+            arn: arn.to_owned(),
+            session_name: option("awsRoleSessionName").unwrap_or("klamm").to_owned(),
+            external_id: option("awsRoleExternalId").map(str::to_owned),
+            sts_region: option("awsStsRegion").unwrap_or(region).to_owned(),
+            sts_endpoint: variable("AWS_ENDPOINT_URL_STS").map(str::to_owned),
+        };
+        chain = chain.assume_role(io, role)?;
+    }
     Ok(TokenSource::for_msk_iam(io, region, move || {
         load_credentials(chain.clone())
     }))

@@ -24,6 +24,9 @@ pub struct Definition {
     pub start_time_ms: Option<i64>,
     /// Whether the mirror deletes the records below the source's log start offset.
     pub follows_log_start: bool,
+    /// The topics that follow the log start, or do not, regardless of `follows_log_start`. Release 0.3.0 cannot read this field.
+    #[serde(default, skip_serializing_if = "Filter::is_empty")]
+    pub log_start_topics: Filter,
     /// The limit on the rate at which all brokers together fetch from the source.
     pub bytes_per_second_max: Option<u64>,
     /// The replication factor of new topics, or `None` to derive it from the source's.
@@ -56,6 +59,13 @@ pub struct Matcher {
     exclude: Vec<Pattern>,
 }
 
+/// Selects the topics whose copy deletes the records that the source deletes.
+#[derive(Clone, Debug)]
+pub struct LogStartRule {
+    is_default: bool,
+    exceptions: Option<Matcher>,
+}
+
 impl Definition {
     /// Creates a definition that copies all topics and groups, and no ACLs.
     pub fn new(source: SourceLocation, source_cluster_id: &str) -> Self {
@@ -67,6 +77,7 @@ impl Definition {
             syncs_acls: false,
             start_time_ms: None,
             follows_log_start: false,
+            log_start_topics: Filter::default(),
             bytes_per_second_max: None,
             replication_factor: None,
             is_paused: false,
@@ -76,7 +87,7 @@ impl Definition {
     /// Returns one message for each invalid setting.
     pub fn problems(&self) -> Vec<String> {
         let mut problems = Vec::from_iter(self.source.validate().err());
-        for filter in [&self.topics, &self.groups] {
+        for filter in [&self.topics, &self.groups, &self.log_start_topics] {
             let patterns = filter.include.iter().chain(&filter.exclude);
             problems.extend(patterns.filter_map(|pattern| compile(pattern).err()));
         }
@@ -97,8 +108,31 @@ impl Definition {
         problems
     }
 
+    pub fn log_start_rule(&self) -> LogStartRule {
+        LogStartRule {
+            is_default: self.follows_log_start,
+            exceptions: self.log_start_topics.compile().ok(),
+        }
+    }
+
     pub(crate) fn to_json(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("a definition has no map")
+    }
+}
+
+impl LogStartRule {
+    /// Returns whether `topic` follows the log start. A pattern that cannot be evaluated deletes no record.
+    pub fn follows(&self, topic: &str) -> bool {
+        let Some(Matcher { include, exclude }) = &self.exceptions else {
+            return false;
+        };
+        let is_selected = self.is_default
+            || REPARTITION_SUFFIXES.iter().any(|suffix| topic.ends_with(suffix))
+            || include.iter().any(|pattern| matches!(pattern.matches(topic), Ok(true)));
+        is_selected
+            && exclude
+                .iter()
+                .all(|pattern| matches!(pattern.matches(topic), Ok(false)))
     }
 }
 
@@ -126,6 +160,10 @@ impl Filter {
             include: vec![".*".to_owned()],
             exclude: Vec::new(),
         }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.include.is_empty() && self.exclude.is_empty()
     }
 
     pub fn compile(&self) -> Result<Matcher, String> {
@@ -188,6 +226,12 @@ fn compile(pattern: &str) -> Result<Pattern, String> {
     Pattern::new(pattern).map_err(|error| format!("the pattern '{pattern}' is not a valid regular expression: {error}"))
 }
 
+/// Kafka Streams creates these topics with unlimited retention, and purges them with DeleteRecords.
+const REPARTITION_SUFFIXES: [&str; 3] = [
+    "-repartition",
+    "-subscription-registration-topic",
+    "-subscription-response-topic",
+];
 const NAME_BYTES_MAX: usize = 100;
 /// A config name has at most 32,767 bytes, and base64 adds a third.
 const JSON_BYTES_MAX: usize = 24_000;

@@ -24,6 +24,8 @@ pub struct PartitionHistory {
     /// The failures by the revision of the topic's entry in which they occurred.
     pub failures: BTreeMap<u32, Failure>,
     pub gaps: Vec<Gap>,
+    /// The gaps that end at or before this offset are acknowledged.
+    pub acknowledged_offset: Option<i64>,
     /// Whether the source may have compacted offsets before they were copied.
     pub has_holes: bool,
     /// Whether one of these holes may have been the marker of a copied transaction.
@@ -62,6 +64,7 @@ impl History {
             progress: self.get(&RecordKey::Progress(key))?,
             has_holes: self.values.contains_key(&RecordKey::Holes(key)),
             may_lack_marker: self.values.contains_key(&RecordKey::MarkerHole(key)),
+            acknowledged_offset: self.get(&RecordKey::AcknowledgedGaps(key))?,
             cutover: self.get(&RecordKey::Cutover(key))?,
             ..Default::default()
         };

@@ -29,7 +29,7 @@ pub mod sync;
 mod text_field;
 mod topic_entry;
 
-pub use definition::{Definition, Filter, Matcher, MirrorId, SourceLocation, validate_name};
+pub use definition::{Definition, Filter, LogStartRule, Matcher, MirrorId, SourceLocation, validate_name};
 pub use entry::{Entry, Lease};
 pub use history::{History, PartitionHistory};
 pub use record::{

@@ -8,6 +8,7 @@ use klamm_types::Uuid;
 use serde::{Deserialize, Serialize};
 
 use crate::definition::MirrorId;
+use crate::status::Check;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
@@ -26,6 +27,8 @@ pub enum RecordKey {
     Failure(PartitionKey, u32),
     /// The gap that starts at this offset.
     Gap(PartitionKey, i64),
+    /// The offset up to which gaps no longer make the mirror unhealthy.
+    AcknowledgedGaps(PartitionKey),
     /// The source may have compacted offsets before they were copied.
     Holes(PartitionKey),
     /// One of the holes may have been the marker of a copied transaction.
@@ -52,6 +55,8 @@ pub enum SyncedKind {
     Group,
     ShareGroup,
     Acl,
+    /// The time at which the sync copied the revocation of a write permission.
+    Revocation,
 }
 
 /// The last known position of the source.
@@ -78,7 +83,7 @@ pub enum FailureKind {
     SourceTruncated,
     SourceDeleted,
     SourceRecreated,
-    /// The source may have removed tombstones or transaction markers before they were copied.
+    /// The source may have removed tombstones before they were copied. Only release 0.3.0 stores this kind.
     SourceCompacted,
     /// The two logs have different records at the same offset.
     Diverged,
@@ -98,13 +103,19 @@ pub struct Gap {
 }
 
 /// The offsets at which a partition stopped mirroring.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CutoverPoint {
+    /// The source's log start offset, to which the leaders advance theirs once the topic is promoted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start_offset: Option<i64>,
+    /// The checks that found a difference, or `None` after a promotion by release 0.3.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unproven: Option<Vec<Check>>,
     /// The offset after the last copied record.
     pub end_offset: i64,
     /// The source's last known high watermark.
     pub source_end_offset: Option<i64>,
-    /// Whether the promotion did not rule out a missed tombstone or marker, or records that only the source still had.
+    /// Whether the promotion is unproven, for release 0.3.0.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_uncompared: bool,
     pub at_ms: i64,
@@ -125,6 +136,10 @@ impl Record {
 
     pub fn gap(partition: PartitionKey, gap: &Gap) -> Self {
         Self::new(RecordKey::Gap(partition, gap.start_offset), gap)
+    }
+
+    pub fn acknowledged_gaps(partition: PartitionKey, end_offset: i64) -> Self {
+        Self::new(RecordKey::AcknowledgedGaps(partition), &end_offset)
     }
 
     pub fn holes(partition: PartitionKey) -> Self {
@@ -172,6 +187,7 @@ impl RecordKey {
             | Self::Progress(key)
             | Self::Failure(key, _)
             | Self::Gap(key, _)
+            | Self::AcknowledgedGaps(key)
             | Self::Holes(key)
             | Self::MarkerHole(key)
             | Self::Cutover(key) => key.mirror,
@@ -185,6 +201,7 @@ impl RecordKey {
             | Self::Progress(key)
             | Self::Failure(key, _)
             | Self::Gap(key, _)
+            | Self::AcknowledgedGaps(key)
             | Self::Holes(key)
             | Self::MarkerHole(key)
             | Self::Cutover(key) => Some(*key),

@@ -43,6 +43,8 @@ pub struct PartitionReport {
     pub log_start_offset: i64,
     pub high_watermark: i64,
     pub log_end_offset: i64,
+    #[serde(default)]
+    pub size_bytes: u64,
     /// The source's last known end, or `None` if it is unknown.
     pub progress: Option<Progress>,
     /// The time by which the copy lags behind the source, or `None` if it is unknown.
@@ -51,7 +53,10 @@ pub struct PartitionReport {
     pub failure: Option<Failure>,
     /// An error that the leader is retrying, such as a denied fetch or too few in-sync replicas.
     pub problem: Option<String>,
+    /// The gaps after the log start offset that are not acknowledged.
     pub gaps: Vec<Gap>,
+    #[serde(default)]
+    pub acknowledged_gaps: Vec<Gap>,
     /// Whether the source may have compacted offsets before they were copied.
     pub has_holes: bool,
     /// Whether one of these holes may have been the marker of a copied transaction.
@@ -69,7 +74,7 @@ pub enum PartitionState {
     Paused,
     Failed,
     Stopping,
-    /// Stopping is complete: the leader copies no more, no mirrored transaction is open, and the log end is committed.
+    /// Stopping is complete: the leader copies no more, and the log end is committed, with the abort markers of a failover.
     Stopped,
     #[default]
     #[serde(other)]

@@ -124,6 +124,22 @@ fn no_delayed_write_undoes_a_promotion_or_a_deletion() {
 }
 
 #[test]
+fn only_an_unfinished_promotion_is_cancelled() {
+    let promoting = topic().with_state(TopicState::Stopping(Cutover::Promotion)).unwrap();
+    let cancelled = promoting.cancel_promotion().unwrap();
+    for state in [promoting.state, TopicState::Stopping(Cutover::Failover), PROMOTED] {
+        let delayed = topic().with_state(state).unwrap();
+        let stored = write(
+            &mirroring_state(),
+            &[&cancelled, &delayed].map(|entry| Entry::Topic(entry.clone())),
+        );
+        let expected = if state.is_promoting() { &cancelled } else { &delayed };
+        assert_eq!(stored.topic(TOPIC_ID).entry(), Some(expected));
+        assert_eq!(delayed.cancel_promotion().is_some(), state.is_promoting());
+    }
+}
+
+#[test]
 fn a_synced_setting_does_not_undo_a_concurrent_pause() {
     let initial = mirroring_state();
     let paused = topic().with_state(TopicState::Paused).unwrap();
@@ -194,6 +210,16 @@ fn every_invalid_setting_is_named_without_credentials() {
     );
 }
 
+/// Returns a record as release 0.3.0 stores it.
+fn old_cutover_point() -> CutoverPoint {
+    CutoverPoint {
+        end_offset: 8,
+        source_end_offset: Some(9),
+        at_ms: 1,
+        ..CutoverPoint::default()
+    }
+}
+
 #[test]
 fn records_have_a_stable_encoding() {
     let key = topic().partition_key(2);
@@ -212,12 +238,7 @@ fn records_have_a_stable_encoding() {
         end_offset: 5,
         at_ms: 1,
     };
-    let point = CutoverPoint {
-        end_offset: 8,
-        source_end_offset: Some(9),
-        at_ms: 1,
-        is_uncompared: false,
-    };
+    let point = old_cutover_point();
     let partition = r#"{"mirror":1,"topic_id":"AAAAAAAAAAAAAAAAAAAABw","generation":0,"partition":2}"#;
     let mut history = History::default();
     for (record, expected) in [
@@ -254,9 +275,10 @@ fn records_have_a_stable_encoding() {
         progress: Some(progress),
         failures: [(4, failure)].into(),
         gaps: vec![gap],
+
         cutover: Some(point),
-        has_holes: false,
         may_lack_marker: true,
+        ..PartitionHistory::default()
     };
     assert_eq!(history.partition(key), Ok(expected));
     assert_eq!(history.synced(MIRROR, SyncedKind::Group, "g"), Ok(Some(6)));

@@ -1,7 +1,8 @@
 //! The stored state of one mirrored topic, and its transitions.
 //!
 //! Kafka has no conditional write, so a transition adds an entry and the entry with the highest precedence applies. A
-//! delayed or concurrent write therefore cannot undo a cutover. Only a new generation mirrors a stopped topic again.
+//! delayed or concurrent write therefore cannot undo a failover or a completed promotion.
+//! Only a new generation mirrors a stopped topic again.
 
 use klamm_types::{TopicName, Uuid};
 use serde::{Deserialize, Serialize};
@@ -34,7 +35,7 @@ pub struct TopicEntry {
 pub enum TopicState {
     Mirroring,
     Paused,
-    /// The leaders stop copying and abort open transactions. The topic still rejects writes.
+    /// The leaders stop copying, and in a failover abort open transactions. The topic still rejects writes.
     Stopping(Cutover),
     /// The topic accepts writes.
     Stopped(Cutover),
@@ -78,6 +79,15 @@ impl TopicEntry {
         })
     }
 
+    /// Returns the entry that resumes the copying, or `None` unless the topic's promotion is unfinished.
+    pub fn cancel_promotion(&self) -> Option<Self> {
+        self.state.is_promoting().then(|| Self {
+            state: TopicState::Mirroring,
+            revision: self.revision.saturating_add(1),
+            ..self.clone()
+        })
+    }
+
     /// Returns the entry that saves another `max.message.bytes`.
     pub fn with_max_message_bytes(&self, max_message_bytes: Option<i32>) -> Self {
         Self {
@@ -96,13 +106,24 @@ impl TopicEntry {
         }
     }
 
-    /// Returns the generation and the state of its cutover, if one has started. The stage of a topic never decreases.
-    pub fn cutover_stage(&self) -> (u32, Option<TopicState>) {
-        (self.generation, (!self.state.is_active()).then_some(self.state))
+    /// Returns the generation and the step of its cutover, if one has started. Each attempt to promote is a different stage.
+    pub fn cutover_stage(&self) -> (u32, Option<(TopicState, u32)>) {
+        (
+            self.generation,
+            (!self.state.is_active()).then_some((self.state, self.revision)),
+        )
     }
 
-    pub(crate) fn precedence(&self) -> impl Ord + use<> {
-        (self.cutover_stage(), self.revision, self.state, self.sync_revision)
+    /// Returns the rank among the entries of one topic, of which the highest applies.
+    pub fn precedence(&self) -> impl Ord + use<> {
+        let irrevocable = Some(self.state).filter(|state| !state.is_active() && !state.is_promoting());
+        (
+            self.generation,
+            irrevocable,
+            self.revision,
+            self.state,
+            self.sync_revision,
+        )
     }
 }
 
@@ -110,6 +131,11 @@ impl TopicState {
     /// Returns whether no cutover has started.
     pub fn is_active(self) -> bool {
         matches!(self, Self::Mirroring | Self::Paused)
+    }
+
+    /// Returns whether a promotion has stopped the copying. It has not changed the logs, so it can be cancelled.
+    pub fn is_promoting(self) -> bool {
+        self == Self::Stopping(Cutover::Promotion)
     }
 
     pub fn is_stopped(self) -> bool {

@@ -8,6 +8,7 @@ mod backup;
 mod balancing;
 mod extraction;
 mod load;
+mod mirroring;
 mod operator;
 mod output;
 mod recipe;
@@ -22,9 +23,10 @@ use klamm_tools::Tool;
 use shell::Sandbox;
 
 /// The documents whose blocks need a prepared cluster or depend on each other.
-const SEPARATELY_TESTED: [&str; 5] = [
+const SEPARATELY_TESTED: [&str; 6] = [
     backup::DOCUMENT,
     balancing::DOCUMENT,
+    mirroring::DOCUMENT,
     recipe::DOCUMENT,
     recovery::DOCUMENT,
     recovery::QUORUM_DOCUMENT,

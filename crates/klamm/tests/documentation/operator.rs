@@ -70,7 +70,7 @@ impl Operator {
     /// Runs a command and returns its output. A node keeps running in the background.
     pub(super) fn run(&mut self, line: &str) -> String {
         let mut running = self.sandbox.start(&self.sandbox.adapt(line), &self.variables);
-        if !line.starts_with("klamm server ") {
+        if !line.starts_with("klamm server ") && !line.starts_with("klamm dev ") {
             running.finish(self.document, line);
             return running.output.clone();
         }

@@ -212,7 +212,7 @@ fn a_development_node_copies_matching_topics_from_a_time_and_continues_after_a_r
     dev.assert_read_only("orders");
 }
 
-fn batch_of(value_bytes: usize) -> Vec<u8> {
+pub(super) fn batch_of(value_bytes: usize) -> Vec<u8> {
     batches::keyless(Timestamp(START_MS), &vec![b'x'; value_bytes])
 }
 

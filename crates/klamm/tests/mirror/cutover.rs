@@ -74,9 +74,9 @@ fn a_reversal_reports_the_expired_records_of_a_partition_that_was_promoted_empty
     east.create_mirror(&west, "back --reverse");
     east.await_end_offset("orders", 20);
     east.await_end_offset("emptied", 10);
-    let rejected = east.mirror("promote back", 1);
+    let status = east.mirror("status back", 1);
     for topic in ["orders", "emptied"] {
-        assert_finding(&rejected["problems"], "gap", &[topic, "0 to 9"]);
+        assert_finding(&status["mirrors"][0]["problems"], "gap", &[topic, "0 to 9"]);
     }
 }
 
@@ -147,7 +147,7 @@ fn a_promotion_reports_the_start_time_of_its_mirror() {
     source.create_topics(&["orders"]);
     source.append("orders", 0..10);
     destination.create_mirror(&source, "main --from 2h");
-    let promoted = destination.mirror("promote main", 0);
+    let promoted = destination.mirror("promote main", 2);
     assert_eq!(promoted["proven"], false);
     assert_finding(&promoted["notes"], "not-compared", &["--from"]);
 }

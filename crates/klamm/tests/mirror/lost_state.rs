@@ -26,10 +26,12 @@ fn a_promotion_rejects_group_offsets_that_are_no_longer_synced() {
     assert_finding(
         &destination.mirror("promote main", 1)["problems"],
         "offsets",
-        &["billing"],
+        &["--delete-offsets --group billing --topic orders"],
     );
 
-    destination.node.run_tool("consumer-groups --delete --group billing");
+    destination
+        .node
+        .run_tool("consumer-groups --delete-offsets --group billing --topic orders");
     destination.mirror("promote main", 0);
     assert_eq!(destination.mirrored_commit("orders"), Some(7));
 }
@@ -52,7 +54,13 @@ fn a_reversed_mirror_still_reports_a_gap_after_losing_its_history() {
     east.node.stop();
     east.node.start();
     east.await_end_offset("orders", 30);
-    assert_finding(&east.mirror("promote back", 1)["problems"], "gap", &["--accept-gaps"]);
+    assert_finding(
+        &east.mirror("status back --wait --timeout 120", 1)["mirrors"][0]["problems"],
+        "gap",
+        &["orders"],
+    );
+    east.mirror("promote back", 0);
+    assert_eq!(east.start_offset("orders"), 20);
 }
 
 #[test]
@@ -110,6 +118,11 @@ fn check_verification_of_gap(copied: i64, end: i64) {
     destination.mirror("resume main", 0);
     source.append("orders", end..end + 10);
     destination.await_end_offset("orders", end + 10);
+    if copied == 0 {
+        // Both logs now start after the gap.
+        destination.mirror("verify main", 0);
+        return;
+    }
     assert_finding(
         &destination.mirror("verify main", 2)["problems"],
         "unknown",

@@ -55,14 +55,13 @@ fn a_tombstone_that_was_compacted_under_temporary_configs_prevents_a_promotion()
         "promote main --topics retention --compare none",
         "promote main --topics retention",
     ] {
-        let promoted = destination.mirror(line, 0);
-        assert_eq!(promoted["proven"], false, "{line}");
-        assert_finding(&promoted["notes"], "not-compared", &["deleted keys"]);
+        let promoted = destination.mirror(line, 2);
+        assert_eq!(promoted["checklist"][0]["result"], "unproven", "{line}");
     }
 }
 
 #[test]
-fn a_copy_with_holes_that_starts_before_its_source_needs_accepted_gaps() {
+fn a_copy_with_holes_that_starts_before_its_source_is_proven_only_from_that_start() {
     let source = Site::start_source("log.cleaner.backoff.ms=20\nlog.cleaner.min.cleanable.ratio=0\n");
     let destination = Site::start_destination("");
     source
@@ -81,13 +80,11 @@ fn a_copy_with_holes_that_starts_before_its_source_needs_accepted_gaps() {
         &["deleted keys"],
     );
     assert_finding(
-        &destination.mirror("promote main", 1)["problems"],
-        "gap",
-        &["first offsets", "--accept-gaps"],
+        &destination.mirror("promote main --dry-run --keep-deleted-records", 2)["notes"],
+        "difference",
+        &["deleted keys"],
     );
-    let promoted = destination.mirror("promote main --accept-gaps", 0);
-    assert_eq!(promoted["proven"], false);
-    assert_finding(&promoted["notes"], "not-compared", &["first offsets"]);
+    destination.mirror("promote main", 0);
 }
 
 #[test]
@@ -108,15 +105,15 @@ fn a_promotion_notes_the_records_that_have_expired_only_in_the_copy() {
         output.to_string().contains("the mirror no longer has them")
     });
     destination.mirror("resume main", 0);
-    for note in ["offsets 0 to 9", "lacks old records"] {
-        let promoted = destination.mirror("promote main", 0);
+    for note in ["offsets 0 to 9", "proof of its log starts"] {
+        let promoted = destination.mirror("promote main", 2);
         assert_eq!(promoted["proven"], false);
         assert_finding(&promoted["notes"], "not-compared", &[note]);
     }
 }
 
 #[test]
-fn a_pause_does_not_hide_a_failure() {
+fn a_pause_does_not_hide_a_failure_or_expired_tombstones() {
     let source = Site::start_source("log.cleaner.backoff.ms=20\nlog.cleaner.min.cleanable.ratio=0\n");
     let mut destination = Site::start_destination("");
     source.create_topics(&["deleted"]);
@@ -135,15 +132,40 @@ fn a_pause_does_not_hide_a_failure() {
         let (_, status) = site.try_mirror(&format!("status main --topics {topic}"));
         status["mirrors"][0]["topics"][0]["state"] == "failed"
     };
-    wait_until(|| has_failed(&destination, "compacted") && has_failed(&destination, "deleted"));
-
+    let has_gap =
+        |site: &Site| site.try_mirror("status main --topics compacted").1["mirrors"][0]["problems"][0]["kind"] == "gap";
+    wait_until(|| has_gap(&destination) && has_failed(&destination, "deleted"));
     destination.mirror("pause main", 0);
-    assert!(has_failed(&destination, "compacted") && has_failed(&destination, "deleted"));
+    assert!(has_gap(&destination) && has_failed(&destination, "deleted"));
     destination.node.stop();
     destination.node.start();
-    wait_until(|| has_failed(&destination, "compacted"));
-    let verified = destination.mirror("verify main --topics compacted", 1);
-    assert_finding(&verified["problems"], "failure", &["delete.retention.ms"]);
+    wait_until(|| has_gap(&destination));
+    // The copy never had the deleted key.
+    destination.mirror("resume main", 0);
+    destination.mirror("promote main --topics compacted", 0);
+}
+
+#[test]
+fn an_idle_topic_with_a_short_tombstone_retention_is_copied() {
+    let source = Site::start_source("log.cleaner.backoff.ms=20\nlog.cleaner.min.cleanable.ratio=0\n");
+    let destination = Site::start_destination("");
+    source
+        .node
+        .run_tool("topics --create --topic state --config segment.ms=1");
+    configure_cleanup(&source, "state", "compact", 100);
+    for number in 0..8 {
+        let mut batch = BatchBuilder::new(BatchSpec::default());
+        batch.push(
+            Timestamp(START_MS - 100 + 10 * number),
+            Some(&[number as u8 / 2]),
+            Some(&vec![0; 100_000]),
+        );
+        source.produce("state", batch.build()).unwrap();
+    }
+    await_removal(&source, "state", 6);
+    destination.create_mirror(&source, "main --throttle 200000");
+    destination.mirror("status main --wait --timeout 120", 0);
+    destination.mirror("promote main", 0);
 }
 
 #[test]
@@ -215,13 +237,13 @@ fn a_missed_abort_marker_needs_accepted_gaps_but_a_compacted_commit_does_not() {
             &["offset 0 may have another outcome", "--accept-gaps"],
         );
     }
-    let promoted = destination.mirror("promote main --topics aborted --accept-gaps", 0);
+    let promoted = destination.mirror("promote main --topics aborted --accept-gaps", 2);
     assert_eq!(promoted["proven"], false);
     assert_finding(&promoted["notes"], "not-compared", &["aborted records"]);
 }
 
 #[test]
-fn accepted_gaps_and_late_writes_are_reported() {
+fn kept_gaps_and_late_writes_are_reported() {
     let source = Site::start_source("");
     let destination = Site::start_destination("");
     source.create_topics(&["orders"]);
@@ -234,10 +256,9 @@ fn accepted_gaps_and_late_writes_are_reported() {
     assert_eq!(source.delete_records("orders", 20), ErrorCode::NONE);
     destination.mirror("resume main", 0);
     destination.await_end_offset("orders", 30);
-    for line in ["verify main", "promote main"] {
-        assert_finding(&destination.mirror(line, 1)["problems"], "gap", &["10 to 19"]);
-    }
-    let promoted = destination.mirror("promote main --accept-gaps --compare all", 0);
+    assert_finding(&destination.mirror("verify main", 1)["problems"], "gap", &["10 to 19"]);
+    let promoted = destination.mirror("promote main --keep-deleted-records --compare all", 2);
+    assert_eq!(destination.start_offset("orders"), 0);
     assert_eq!(promoted["proven"], false);
     assert_finding(&promoted["notes"], "gap", &["10 to 19"]);
 

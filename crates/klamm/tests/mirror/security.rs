@@ -70,7 +70,7 @@ fn read_permissions_are_enough_and_the_destination_stores_no_credentials() {
         .assert_lacks(CANARY);
     destination.node.run_tool("export").assert_lacks(CANARY);
     assert_eq!(run("verify", 0)["comparedRecords"], 10);
-    run("promote", 0);
+    assert_finding(&run("promote", 2)["notes"], "permission", &["cannot list the ACLs"]);
     node.stop_cleanly().assert_lacks(CANARY);
     assert_no_credentials(destination.dir.path());
 }

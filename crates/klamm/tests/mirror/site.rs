@@ -19,6 +19,19 @@ pub(super) struct Site {
 }
 
 impl Site {
+    /// Starts a source with the records 0 to 9 in each topic, and a destination that has copied them as the mirror `main`.
+    pub(super) fn start_mirrored(topics: &[&str]) -> (Self, Self) {
+        let source = Self::start_source("");
+        let destination = Self::start_destination("");
+        source.create_topics(topics);
+        for topic in topics {
+            source.append(topic, 0..10);
+        }
+        destination.create_mirror(&source, "main");
+        destination.mirror("status main --wait --timeout 120", 0);
+        (source, destination)
+    }
+
     pub(super) fn start_source(extra: &str) -> Self {
         Self::unformatted().start(CLUSTER_ID, extra)
     }
@@ -43,6 +56,7 @@ impl Site {
     pub(super) fn format(&self, cluster_id: &str, extra: &str) {
         self.node.configure(&format!(
             "controller.quorum.voters=1@{}\nklamm.mirror.sync.interval.ms=200\nlog.retention.ms=-1\n\
+             share.coordinator.state.topic.replication.factor=1\nshare.coordinator.state.topic.num.partitions=1\n\
              offsets.topic.replication.factor=1\noffsets.topic.num.partitions=1\ntransaction.state.log.num.partitions=1\n\
              transaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\n{extra}",
             self.node.controller()
@@ -131,6 +145,10 @@ impl Site {
     pub(super) fn delete_records(&self, topic: &str, offset: i64) -> ErrorCode {
         let response = self.call(2, &requests::delete_records(topic, 0, offset, TIMEOUT_MS));
         ErrorCode(response.topics[0].partitions[0].error_code)
+    }
+
+    pub(super) fn start_offset(&self, topic: &str) -> i64 {
+        self.call(6, &requests::list_offsets(topic, 0, -2)).topics[0].partitions[0].offset
     }
 
     /// Returns the high watermark of partition 0, or -1 if it has no leader.

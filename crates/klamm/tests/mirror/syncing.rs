@@ -26,12 +26,12 @@ fn a_delayed_commit_of_the_sync_cannot_rewind_a_group() {
     assert_eq!(send(), ErrorCode::NONE);
 
     source.commit("orders", 7);
-    join_group(&source, "reporting");
+    join_group(&source, "billing");
     for command in ["promote main --dry-run --timeout 120", "promote main"] {
         assert_finding(
-            &destination.mirror(command, 0)["notes"],
+            &destination.mirror(command, 2)["notes"],
             "offsets",
-            &["reporting", "still has members"],
+            &["billing", "still has members"],
         );
     }
     assert_eq!(send(), ErrorCode::POLICY_VIOLATION);

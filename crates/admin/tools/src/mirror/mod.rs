@@ -45,7 +45,20 @@ pub(crate) const OPTIONS: &[Opt] = &[
         "The groups whose offsets are not synced.",
     ),
     flag("acls", "Sync ACLs too."),
+    flag("no-acls", "Stop syncing ACLs."),
     flag("follow-log-start", "Delete the records that the source deletes."),
+    flag("no-follow-log-start", "Undo --follow-log-start."),
+    text(
+        "follow-log-start-topics",
+        "Java regex",
+        "Follow the log start in these topics, in addition to the repartition topics of Kafka Streams.",
+    ),
+    text(
+        "ignore-log-start-topics",
+        "Java regex",
+        "Never follow the log start in these topics.",
+    ),
+    flag("acknowledge-gaps", "Stop reporting the current gaps as problems."),
     text(
         "from",
         "time",
@@ -54,7 +67,7 @@ pub(crate) const OPTIONS: &[Opt] = &[
     long(
         "throttle",
         "bytes per second",
-        "The maximum rate at which the brokers read the source. Repeat create to change it.",
+        "The maximum rate at which the brokers read the source. In update, 0 removes the limit.",
     ),
     integer(
         "replication-factor",
@@ -73,8 +86,17 @@ pub(crate) const OPTIONS: &[Opt] = &[
     ),
     flag(
         "accept-gaps",
-        "Promote although the source deleted records before they were copied or compared.",
+        "Promote although the copy lacks records of the source, or the outcome of a transaction is unproven.",
     ),
+    flag(
+        "keep-deleted-records",
+        "Keep the copied records that the source has deleted.",
+    ),
+    flag(
+        "keep-revocations",
+        "Do not restore the write access that the source has revoked in the last 24 hours.",
+    ),
+    flag("cancel", "Cancel an unfinished promotion, and continue copying."),
     text(
         "compare",
         "all|compacted|none",
@@ -95,7 +117,14 @@ pub(crate) const ACTIONS: &[Action] = &[
         name: "create",
         about: "Start copying topics, their configs and group offsets",
         options: "source source-config topics exclude-topics groups exclude-groups acls follow-log-start from throttle \
-                  replication-factor reverse dry-run timeout json verbose",
+                  follow-log-start-topics ignore-log-start-topics replication-factor reverse dry-run timeout json verbose",
+    },
+    Action {
+        name: "update",
+        about: "Change the given settings, and reconnect to the source",
+        options: "source source-config topics exclude-topics groups exclude-groups acls no-acls follow-log-start \
+                  no-follow-log-start follow-log-start-topics ignore-log-start-topics throttle replication-factor \
+                  acknowledge-gaps dry-run timeout json verbose",
     },
     Action {
         name: "status",
@@ -119,8 +148,9 @@ pub(crate) const ACTIONS: &[Action] = &[
     },
     Action {
         name: "promote",
-        about: "Prove that no record is missing, and make the topics writable",
-        options: "topics source-config accept-gaps compare dry-run timeout json verbose",
+        about: "Prove that clients see the same as at the source, and make the topics writable",
+        options: "topics source-config accept-gaps keep-deleted-records keep-revocations cancel compare \
+                  dry-run timeout json verbose",
     },
     Action {
         name: "failover",
@@ -136,7 +166,7 @@ pub(crate) const ACTIONS: &[Action] = &[
 
 const ABOUT: &str = "Copies the topics of another Kafka cluster with their offsets. --bootstrap-server is the destination.\n\
                      Usage: klamm mirror ACTION NAME [options]\n\
-                     Exits with 0 on success, with 2 if the result is unknown, and with 1 otherwise.";
+                     Exits with 0 on success, with 2 if the result is unknown or unproven, and with 1 otherwise.";
 
 pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome {
     let (action, options) = Action::parse(ABOUT, OPTIONS, ACTIONS, args, terminal)?;
@@ -146,6 +176,16 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     if options.has("max-lag") && !options.has("wait") {
         bail!("--max-lag requires --wait.");
     }
+    options.exclude(
+        "cancel",
+        &[
+            "dry-run",
+            "accept-gaps",
+            "keep-deleted-records",
+            "keep-revocations",
+            "compare",
+        ],
+    )?;
     let name = options.operands().get(1);
     if name.is_none() && (action != "status" || options.has("topics")) {
         bail!("Specify the mirror's name, as in: klamm mirror {action} production");
@@ -157,6 +197,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
             output::print_verification(name, &verification, &options, terminal)
         }
         Some(name) if action != "status" => {
+            let action = if options.has("cancel") { "cancel" } else { action };
             let outcome = Box::pin(session.change(action, name, terminal)).await?;
             output::print_change(action, name, &outcome, &options, terminal)
         }

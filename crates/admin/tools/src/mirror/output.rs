@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use klamm_mirror::status::{Finding, FindingKind};
+use klamm_mirror::status::{Check, Checklist, Finding, FindingKind};
 use klamm_mirror_runtime::operations::{self, Verification};
 use serde_json::json;
 
@@ -29,7 +29,16 @@ pub(super) fn print_change(
             "notes": outcome.notes,
         });
         if matches!(action, "promote" | "failover") {
-            document["proven"] = json!(outcome.is_proven);
+            document["proven"] = json!(outcome.is_proven());
+        }
+        if let Some(checklist) = &outcome.checklist {
+            let differences = checklist.0.iter().map(|(_, finding)| finding);
+            document["notes"] = json!(Vec::from_iter(differences.chain(&outcome.notes)));
+            let item = |check| {
+                let result = checklist.result(check, &outcome.problems);
+                json!({"check": check, "result": result, "differences": checklist.differences(check)})
+            };
+            document["checklist"] = json!(Check::ALL.map(item));
         }
         json_output::print(&document, terminal)?;
     } else {
@@ -38,9 +47,29 @@ pub(super) fn print_change(
             outcome.topics.iter().map(|topic| format!("- {topic}")).collect(),
             options.has("verbose"),
         ));
+        if let Some(checklist) = &outcome.checklist {
+            lines.extend(format_checklist(checklist, &outcome.problems, options));
+        }
         print_text(lines, outcome, options, terminal)?;
     }
-    exit_with(&outcome.problems)
+    exit_with(&outcome.problems)?;
+    if action == "promote" && !outcome.is_proven() {
+        return Err(Failure::Exit(UNKNOWN));
+    }
+    Ok(())
+}
+
+fn format_checklist(checklist: &Checklist, problems: &[Finding], options: &Options) -> Vec<String> {
+    let mut lines = vec![format!("{:15}RESULT", "CHECK")];
+    lines.extend(Check::ALL.map(|check| format!("{:15}{}", check.title(), checklist.result(check, problems))));
+    for check in Check::ALL {
+        lines.extend(list_findings(
+            &format!("Unproven {}", check.title()),
+            &checklist.differences(check),
+            options,
+        ));
+    }
+    lines
 }
 
 fn summarize(action: &str, name: &str, outcome: &operations::Outcome, is_dry_run: bool) -> String {
@@ -54,8 +83,10 @@ fn summarize(action: &str, name: &str, outcome: &operations::Outcome, is_dry_run
         "create" => format!("Mirror {name} copies {topics}. klamm mirror status shows the progress."),
         "pause" => format!("Paused {topics} of mirror {name}."),
         "resume" => format!("Resumed {topics} of mirror {name}."),
-        "promote" if outcome.is_proven => format!("Promoted {topics}; no record is missing. {RESTART_ADVICE}"),
-        "promote" => format!("Promoted {topics}; the notes list what is not proven. {RESTART_ADVICE}"),
+        "update" => format!("Updated mirror {name}, which copies {topics}."),
+        "cancel" => format!("Cancelled the promotion of {topics} of mirror {name}."),
+        "promote" if outcome.is_proven() => format!("Promoted {topics}; every check is proven. {RESTART_ADVICE}"),
+        "promote" => format!("Promoted {topics}, but not every check is proven. {RESTART_ADVICE}"),
         "failover" => format!("The failover is complete for {topics}. {RESTART_ADVICE}"),
         _ => format!("Deleted mirror {name}, and kept {topics}."),
     }
@@ -146,6 +177,6 @@ pub(super) fn exit_with(problems: &[Finding]) -> Outcome {
     }
 }
 
-/// The exit code for a result that is unknown.
+/// The exit code for a result that is unknown or unproven.
 pub(super) const UNKNOWN: u8 = 2;
 const RESTART_ADVICE: &str = "Restart the clients with this cluster's address.";

@@ -9,9 +9,10 @@ use klamm_io::time;
 use klamm_mirror::SourceLocation;
 use klamm_mirror::status::{Finding, FindingKind};
 use klamm_mirror_runtime::operations::{
-    ComparisonScope, CreateRequest, CutoverRequest, OperationError, Operator, Outcome, Selection, Verification,
+    ComparisonScope, CreateRequest, CutoverRequest, OperationError, Operator, Outcome, Selection, UpdateRequest,
+    Verification,
 };
-use klamm_mirror_runtime::source::{Source, SourceError};
+use klamm_mirror_runtime::source::{Source, SourceError, TokenCache};
 
 use super::settings;
 use super::status::POLL_INTERVAL;
@@ -32,8 +33,8 @@ pub(super) struct Session<'a> {
 
 impl<'a> Session<'a> {
     pub(super) fn open(action: &str, options: &'a Options, terminal: &Terminal<'_>) -> Result<Self, Failure> {
-        // The patterns of `create` are settings, which it checks together with the others.
-        let pattern = if action == "create" {
+        // The patterns of `create` and `update` are settings, which they check together with the others.
+        let pattern = if matches!(action, "create" | "update") {
             None
         } else {
             options.value("topics")?
@@ -77,6 +78,8 @@ impl<'a> Session<'a> {
             selection: self.selection.clone(),
             is_dry_run: self.options.has("dry-run"),
             accepts_gaps: self.options.has("accept-gaps"),
+            keeps_deleted_records: self.options.has("keep-deleted-records"),
+            keeps_revocations: self.options.has("keep-revocations"),
             comparison: match self.options.value("compare")? {
                 Some("all") => ComparisonScope::All,
                 Some("compacted") | None => ComparisonScope::Compacted,
@@ -86,6 +89,8 @@ impl<'a> Session<'a> {
         };
         let result = match action {
             "create" => return Box::pin(self.create(&operator, name)).await,
+            "update" => return Box::pin(self.update(&operator, name)).await,
+            "cancel" => operator.cancel_promotion(&self.selection).await,
             "pause" => operator.pause(&self.selection).await,
             "resume" => Box::pin(self.resume(&operator)).await,
             "promote" => match Box::pin(self.open_stored_source(&operator)).await {
@@ -124,6 +129,33 @@ impl<'a> Session<'a> {
             return Ok(outcome);
         }
         Ok(Outcome::rejected([problems, outcome.problems].concat()))
+    }
+
+    async fn update(&self, operator: &Operator, name: &str) -> Result<Outcome, Failure> {
+        let mirror = match operator.mirror().await {
+            Ok(mirror) => mirror,
+            Err(error) => return Ok(reject(error)),
+        };
+        let request = UpdateRequest {
+            settings: settings::parse_update(name, &mirror.definition, self.options)?,
+            mirror,
+            acknowledges_gaps: self.options.has("acknowledge-gaps"),
+            is_dry_run: self.options.has("dry-run"),
+        };
+        let mut source = None;
+        if request.changes_scope() || self.options.has_any(&["source", "source-config"]) {
+            match self
+                .open_source(&request.settings.source, Some(&request.settings.source_cluster_id))
+                .await
+            {
+                Ok(opened) => source = Some(opened),
+                Err(rejection) => return Ok(rejection),
+            }
+        }
+        Ok(operator
+            .update(source.as_ref().map(Source::client), request)
+            .await
+            .unwrap_or_else(reject))
     }
 
     /// Resumes topics, and waits until the metadata sync has re-created deleted copies. Until then, `status` omits them.
@@ -192,9 +224,10 @@ impl<'a> Session<'a> {
     /// Connects with `--source-config` if it is given, and otherwise to the address, without credentials.
     async fn open_source(&self, location: &SourceLocation, cluster_id: Option<&str>) -> Result<Source, Outcome> {
         let io = self.destination.io();
+        let tokens = TokenCache::default();
         let result = match (self.source_config, location) {
-            (Some(path), _) => Box::pin(Source::from_file(io, Path::new(path), cluster_id)).await,
-            (None, SourceLocation::Address(_)) => Box::pin(Source::open(io, location, "", cluster_id)).await,
+            (Some(path), _) => Box::pin(Source::from_file(io, Path::new(path), &tokens, cluster_id)).await,
+            (None, SourceLocation::Address(_)) => Box::pin(Source::open(io, location, "", &tokens, cluster_id)).await,
             (None, SourceLocation::File(_)) => Err(SourceError::Settings(vec![format!(
                 "this command reads the source; pass a copy of {location} with --source-config"
             )])),

@@ -1,7 +1,7 @@
-//! Builds a mirror's definition from the options of `create`.
+//! Builds a mirror's definition from the options of `create` and `update`.
 
 use klamm_mirror::status::{Finding, FindingKind};
-use klamm_mirror::{Definition, Filter, SourceLocation};
+use klamm_mirror::{Definition, SourceLocation};
 
 use crate::balance::number;
 use crate::date_time::parse_date_time;
@@ -23,16 +23,31 @@ pub(super) fn parse(name: &str, options: &Options, now_ms: i64) -> Result<(Defin
     });
     let mut problems = Vec::new();
     let definition = Definition {
-        topics: parse_filter(options, "topics", "exclude-topics"),
-        groups: parse_filter(options, "groups", "exclude-groups"),
-        syncs_acls: options.has("acls"),
         start_time_ms: keep_valid(start_time.transpose(), &mut problems),
-        follows_log_start: options.has("follow-log-start"),
+
         bytes_per_second_max: keep_valid(number(options, "throttle", 1..=1 << 50), &mut problems),
         replication_factor: keep_valid(number(options, "replication-factor", 1..=i16::MAX), &mut problems),
-        ..Definition::new(source, "")
+        ..select_objects(Definition::new(source, ""), options)
     };
     Ok((definition, problems))
+}
+
+/// Returns the `stored` definition, in which each given option has replaced its setting.
+pub(super) fn parse_update(name: &str, stored: &Definition, options: &Options) -> Result<Definition, Failure> {
+    options.exclude("source", &["source-config"])?;
+    options.exclude("acls", &["no-acls"])?;
+    options.exclude("follow-log-start", &["no-follow-log-start"])?;
+    let mut definition = select_objects(stored.clone(), options);
+    if let Some(servers) = options.value("source")? {
+        definition.source = SourceLocation::Address(servers.to_owned());
+    } else if options.has("source-config") {
+        definition.source = SourceLocation::File(name.to_owned());
+    }
+    if let Some(rate) = number(options, "throttle", 0..=1_u64 << 50)? {
+        definition.bytes_per_second_max = (rate > 0).then_some(rate);
+    }
+    definition.replication_factor = number(options, "replication-factor", 1..=i16::MAX)?.or(stored.replication_factor);
+    Ok(definition)
 }
 
 fn keep_valid<T>(value: Result<Option<T>, Failure>, problems: &mut Vec<Finding>) -> Option<T> {
@@ -42,22 +57,35 @@ fn keep_valid<T>(value: Result<Option<T>, Failure>, problems: &mut Vec<Finding>)
     })
 }
 
-fn parse_filter(options: &Options, include: &str, exclude: &str) -> Filter {
-    let patterns = |name: &str| {
-        options
-            .values(name)
-            .flat_map(split_patterns)
-            .map(str::to_owned)
-            .collect()
-    };
-    Filter {
-        include: if options.has(include) {
-            patterns(include)
-        } else {
-            Filter::all().include
-        },
-        exclude: patterns(exclude),
+/// Applies the given patterns and switches.
+fn select_objects(mut definition: Definition, options: &Options) -> Definition {
+    for (name, patterns) in [
+        ("topics", &mut definition.topics.include),
+        ("exclude-topics", &mut definition.topics.exclude),
+        ("groups", &mut definition.groups.include),
+        ("exclude-groups", &mut definition.groups.exclude),
+        ("follow-log-start-topics", &mut definition.log_start_topics.include),
+        ("ignore-log-start-topics", &mut definition.log_start_topics.exclude),
+    ] {
+        if options.has(name) {
+            *patterns = options
+                .values(name)
+                .flat_map(split_patterns)
+                .map(str::to_owned)
+                .collect();
+        }
     }
+    for (on, off, switch) in [
+        ("acls", "no-acls", &mut definition.syncs_acls),
+        (
+            "follow-log-start",
+            "no-follow-log-start",
+            &mut definition.follows_log_start,
+        ),
+    ] {
+        *switch = options.has(on) || (*switch && !options.has(off));
+    }
+    definition
 }
 
 /// Converts a comma-separated list of patterns to one pattern.

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use klamm_io::time;
-use klamm_mirror::TopicState;
 use klamm_mirror::status::{FindingKind, Health, MirrorStatus, PartitionStatus, TopicStatus};
+use klamm_mirror::{Definition, TopicState};
 use klamm_mirror_runtime::operations::{OperationError, Operator};
 use serde_json::{Value, json};
 
@@ -187,12 +187,26 @@ fn mirror_json(status: &MirrorStatus) -> Value {
     json!({
         "name": status.mirror.name,
         "sourceClusterId": status.mirror.definition.source_cluster_id,
+        "settings": settings_json(&status.mirror.definition),
         "health": status.health(),
         "lagRecords": status.lag().records,
         "lagSeconds": status.lag().seconds(),
         "problems": status.problems,
         "notes": status.notes,
         "topics": Value::from_iter(status.topics.iter().map(topic_json)),
+    })
+}
+
+fn settings_json(definition: &Definition) -> Value {
+    json!({
+        "source": definition.source.to_string(),
+        "topics": definition.topics,
+        "groups": definition.groups,
+        "acls": definition.syncs_acls,
+        "followLogStart": definition.follows_log_start,
+        "logStartTopics": definition.log_start_topics,
+        "throttle": definition.bytes_per_second_max,
+        "replicationFactor": definition.replication_factor,
     })
 }
 

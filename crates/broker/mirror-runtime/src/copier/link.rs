@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, try_join_all};
+use futures_util::future::BoxFuture;
 use klamm_client::{
     ClientError, Connection, ConnectionConfig, Endpoint, IsolationLevel, fetch_partition, fetch_topic, fetched_bytes,
-    fetched_partition, requests,
+    fetched_partition, open_with_retries, requests,
 };
 use klamm_io::{Io, TaskKind, time};
 use klamm_protocol::ApiKey;
@@ -28,6 +28,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::OwnedTask;
 use super::budget::FetchBudget;
 use super::session::{Fetched, Session};
+use crate::source::AUTHENTICATION_RETRIES;
 
 pub(super) struct Link {
     connections: Arc<Connections>,
@@ -75,9 +76,11 @@ impl Link {
             in_flight_max: 2 * VALIDATIONS_MAX,
             ..config
         };
-        let open = |_| Connection::open(io, &endpoint.host, endpoint.port, config.clone());
-        let opening: Vec<_> = (0..FIRST_CATCH_UP + CATCH_UP_CONNECTIONS).map(open).collect();
-        let all = try_join_all(opening).await?;
+        // A source can limit the authentications per second, so the connections are opened one at a time.
+        let mut all = vec![open_with_retries(io, endpoint, &config, AUTHENTICATION_RETRIES).await?];
+        while all.len() < FIRST_CATCH_UP + CATCH_UP_CONNECTIONS {
+            all.push(open_with_retries(io, endpoint, &config, VALID_CREDENTIALS_RETRIES).await?);
+        }
         let version = all[SESSION].negotiated_version::<FetchRequest>()?;
         let connections = Arc::new(Connections {
             io: io.clone(),
@@ -303,6 +306,8 @@ const VALIDATION: usize = 1;
 const FIRST_CATCH_UP: usize = 2;
 /// The TCP window limits the rate of each connection to a distant source.
 const CATCH_UP_CONNECTIONS: usize = 4;
+/// The first connection has proven the credentials, so the others wait longer for a source that many links compete for.
+const VALID_CREDENTIALS_RETRIES: u32 = 30;
 const VALIDATIONS_MAX: usize = 32;
 /// The first Fetch version that identifies topics by their IDs.
 const TOPIC_ID_VERSION: i16 = 13;

@@ -28,6 +28,8 @@ pub(super) struct LocalCopy {
     pub(super) end: Offset,
     /// The stored failures that no later validation has refuted, by revision.
     pub(super) failures: BTreeMap<u32, Failure>,
+    /// The log start offset that the topic's promotion has stored.
+    pub(super) promoted_start: Option<Offset>,
     source_epochs: BTreeMap<i32, i64>,
     stored_progress: Option<Progress>,
     has_history: bool,
@@ -49,6 +51,7 @@ impl LocalCopy {
             append_turn,
             end: Offset::UNKNOWN,
             failures: BTreeMap::new(),
+            promoted_start: None,
             source_epochs: BTreeMap::new(),
             stored_progress: None,
             has_history: false,
@@ -95,6 +98,8 @@ impl LocalCopy {
         }
         status.may_lack_marker |= history.may_lack_marker;
         status.lag = status.lag.or(history.progress.map(LagTracker::new));
+        status.acknowledged_offset = status.acknowledged_offset.max(history.acknowledged_offset);
+        self.promoted_start = history.cutover.and_then(|point| point.start_offset).map(Offset);
         self.failures = history.failures;
         self.source_epochs = history.source_epochs;
         self.stored_progress = history.progress;
@@ -150,12 +155,23 @@ impl LocalCopy {
             } else {
                 "the source deleted records before they were copied; increase its retention or reduce the lag"
             };
-            let partition = self.led.leader.partition.name();
-            tracing::warn!(mirror = %self.led.mirror_name, %partition, start = %self.end, %end, "{event}");
+            if end > self.end && self.expects_gaps() {
+                self.journal.queue(Record::acknowledged_gaps(self.led.key(), end.0));
+            } else {
+                let partition = self.led.leader.partition.name();
+                tracing::warn!(mirror = %self.led.mirror_name, %partition, start = %self.end, %end, "{event}");
+            }
             self.journal.queue(Record::gap(self.led.key(), &gap));
             self.has_history = false;
         }
         self.load_history().await
+    }
+
+    /// Returns whether a gap is no loss, because the copy would have deleted the records too, or has never been complete.
+    fn expects_gaps(&self) -> bool {
+        let is_first_copy =
+            self.led.entry.generation == 0 && self.lag().is_some_and(|lag| lag.progress().caught_up_at_ms.is_none());
+        self.led.follows_log_start || is_first_copy
     }
 
     /// Stores that the copy may lack compacted records, so that a promotion compares it with the source.
@@ -178,7 +194,7 @@ impl LocalCopy {
     pub(super) fn lasting_failure(&self) -> Option<&Failure> {
         self.failures
             .values()
-            .rfind(|failure| failure.kind != FailureKind::InvalidBatch)
+            .rfind(|failure| !matches!(failure.kind, FailureKind::InvalidBatch | FailureKind::SourceCompacted))
     }
 
     pub(super) fn clear_failures(&mut self) {
@@ -218,12 +234,19 @@ impl LocalCopy {
         }
     }
 
-    /// Queues the progress together with the first gap and the holes. If `__klamm_mirror` was deleted, the progress alone
+    /// Queues the progress together with the last gap and the holes. If `__klamm_mirror` was deleted, the progress alone
     /// would look like the history of a complete copy.
     pub(super) fn queue_progress(&self, progress: &Progress) {
-        let first_gap = self.led.status.lock().gaps.values().next().copied();
         // A gap that starts at the log end can still grow, and this record must not replace the larger one.
-        if let Some(gap) = first_gap.filter(|gap| gap.start_offset < self.end.0) {
+        let last_gap = self
+            .led
+            .status
+            .lock()
+            .gaps
+            .range(..self.end.0)
+            .next_back()
+            .map(|(_, gap)| *gap);
+        if let Some(gap) = last_gap {
             self.journal.queue(Record::gap(self.led.key(), &gap));
         }
         if self.led.status.lock().has_holes {

@@ -18,12 +18,13 @@ use super::budget::FetchBudget;
 use super::interruption::{Interruption, Result};
 use super::link::{Link, SourceLeader};
 use super::peers;
-use crate::source::Source;
+use crate::source::{Source, TokenCache};
 
 pub(super) struct Router {
     io: Io,
     pub(super) definition: Definition,
     sources_dir: String,
+    tokens: Arc<TokenCache>,
     budget: Arc<FetchBudget>,
     /// Lets one of the thread's partitions at a time append a large response.
     pub(super) append_turn: Arc<Semaphore>,
@@ -57,11 +58,18 @@ struct Routes {
 }
 
 impl Router {
-    pub(super) fn new(io: &Io, definition: &Definition, sources_dir: String, budget: &Arc<FetchBudget>) -> Self {
+    pub(super) fn new(
+        io: &Io,
+        definition: &Definition,
+        sources_dir: String,
+        tokens: Arc<TokenCache>,
+        budget: &Arc<FetchBudget>,
+    ) -> Self {
         Self {
             io: io.clone(),
             definition: definition.clone(),
             sources_dir,
+            tokens,
             budget: budget.clone(),
             append_turn: Arc::new(Semaphore::new(1)),
             wanted_topics: Mutex::default(),
@@ -127,7 +135,14 @@ impl Router {
             Some((opened_at, source)) if now.since(opened_at) < SOURCE_AGE_MAX => (opened_at, source),
             _ => {
                 let cluster_id = Some(self.definition.source_cluster_id.as_str());
-                let opened = Source::open(&self.io, &self.definition.source, &self.sources_dir, cluster_id).await;
+                let opened = Source::open(
+                    &self.io,
+                    &self.definition.source,
+                    &self.sources_dir,
+                    &self.tokens,
+                    cluster_id,
+                )
+                .await;
                 (now, opened.map_err(|error| Interruption::Retry(error.to_string()))?)
             }
         };
@@ -214,4 +229,4 @@ impl Routes {
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(45);
 /// A lookup reopens an older source, which reads changed credentials and can reach a broker with newer metadata.
-const SOURCE_AGE_MAX: Duration = Duration::from_secs(2);
+const SOURCE_AGE_MAX: Duration = Duration::from_secs(10);

@@ -28,6 +28,7 @@ pub struct MirrorReports {
 pub(super) struct LedPartition {
     pub(super) mirror_name: Arc<str>,
     pub(super) entry: TopicEntry,
+    pub(super) follows_log_start: bool,
     pub(super) leader: MirrorLeader,
     pub(super) started_at_ms: i64,
     pub(super) status: Mutex<Status>,
@@ -40,6 +41,8 @@ pub(super) struct Status {
     pub(super) problem: Option<String>,
     /// The gaps by their first offset.
     pub(super) gaps: BTreeMap<i64, Gap>,
+    /// The gaps that end at or before this offset are acknowledged.
+    pub(super) acknowledged_offset: Option<i64>,
     /// Whether compaction may have removed records at the source before they were copied.
     pub(super) has_holes: bool,
     /// Whether one of these holes may have been the marker of a copied transaction.
@@ -113,7 +116,11 @@ impl LedPartition {
         let log = self.leader.log()?;
         let open = self.mirrored_transactions()?;
         let has_ended_on_source = |producer: &ActiveProducer| producer.current_txn_start_offset < source_stable_offset;
+        let (gaps, acknowledged_gaps) = self.status.lock().split_gaps(log.start);
         Ok(PartitionReport {
+            gaps,
+            acknowledged_gaps,
+            size_bytes: log.size_bytes,
             partition: self.key().partition,
             leader_epoch: self.leader.epoch.0,
             log_start_offset: log.start.0,
@@ -127,6 +134,12 @@ impl LedPartition {
 }
 
 impl Status {
+    /// Returns the open and the acknowledged gaps. A gap ends once the copy's log starts after it.
+    pub(super) fn split_gaps(&self, log_start: Offset) -> (Vec<Gap>, Vec<Gap>) {
+        let gaps = self.gaps.values().filter(|gap| gap.end_offset > log_start.0);
+        gaps.partition(|gap| Some(gap.end_offset) > self.acknowledged_offset)
+    }
+
     /// Returns the lag, including the confirmations of the fetch session.
     pub(super) fn current_lag(&self) -> Option<LagTracker> {
         let mut lag = self.lag?;
@@ -152,7 +165,7 @@ impl Status {
             lag_ms: lag_ms.map(|lag_ms| if is_current { 0 } else { lag_ms }),
             failure: self.failure.clone(),
             problem: self.problem.clone(),
-            gaps: self.gaps.values().copied().collect(),
+
             has_holes: self.has_holes,
             may_lack_marker: self.may_lack_marker,
             ..PartitionReport::default()

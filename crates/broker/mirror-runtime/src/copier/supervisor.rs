@@ -13,7 +13,7 @@ use klamm_config::keys;
 use klamm_io::{Io, LogRateLimiter, NetworkThreads, TaskKind, Tasks, time};
 use klamm_metadata::{MetadataImage, PartitionRegistration};
 use klamm_mirror::batch::ProducerIdMapping;
-use klamm_mirror::{Mirror, MirrorId, PartitionKey, PartitionState, StoredState, TopicEntry, TopicState};
+use klamm_mirror::{LogStartRule, Mirror, MirrorId, PartitionKey, PartitionState, StoredState, TopicEntry, TopicState};
 use klamm_quorum::MetadataCache;
 use klamm_replica::{MirrorLeader, Partition, ReplicaManager};
 use klamm_types::{NodeId, TopicPartition, Uuid};
@@ -27,6 +27,7 @@ use super::metrics::TopicMetrics;
 use super::router::Router;
 use super::status::{LedPartition, MirrorReports, Status};
 use super::task::PartitionTask;
+use crate::source::TokenCache;
 use crate::store::Store;
 use crate::sync::{SyncParts, run_service};
 
@@ -65,6 +66,9 @@ struct ThreadLayout {
 /// The state that the partitions of one mirror share.
 struct MirrorResources {
     name: Arc<str>,
+    /// The revision of the definition. Every update reconnects, so that it also applies new credentials.
+    revision: u32,
+    log_start_rule: LogStartRule,
     /// The budget of any log directory, through which the shared rate limit is set.
     budget: Arc<FetchBudget>,
     /// One router per copying thread.
@@ -157,7 +161,9 @@ impl<'a> Supervisor<'a> {
         let mut previous_mirrors = std::mem::take(&mut self.mirrors);
         for mirror in state.mirrors() {
             let resources = previous_mirrors.remove(&mirror.id);
-            let resources = resources.filter(|resources| resources.routers[0].definition == mirror.definition);
+            let resources = resources.filter(|resources| {
+                resources.revision == mirror.revision && resources.routers[0].definition == mirror.definition
+            });
             let resources = resources.unwrap_or_else(|| self.create_resources(mirror));
             let mut copying_brokers = BTreeSet::new();
             for entry in state.topics_of(mirror.id) {
@@ -209,12 +215,21 @@ impl<'a> Supervisor<'a> {
         let budget = budgets[0].clone();
         budget.set_rate(mirror.definition.bytes_per_second_max);
         let directory = self.parts.replicas.config().get(keys::KLAMM_MIRROR_SOURCES_DIR);
+        let tokens = Arc::new(TokenCache::default());
         let router = |thread: usize| {
             let budget = &budgets[thread % budgets.len()];
-            Arc::new(Router::new(&self.io, &mirror.definition, directory.clone(), budget))
+            Arc::new(Router::new(
+                &self.io,
+                &mirror.definition,
+                directory.clone(),
+                tokens.clone(),
+                budget,
+            ))
         };
         MirrorResources {
             name: mirror.name.as_str().into(),
+            revision: mirror.revision,
+            log_start_rule: mirror.definition.log_start_rule(),
             routers: (0..self.layout.thread_count()).map(router).collect(),
             budget,
             warnings: Arc::default(),
@@ -258,12 +273,14 @@ impl<'a> Supervisor<'a> {
             status.lag = old.current_lag();
             status.failure = old.failure.clone().filter(|_| keeps_failure);
             status.gaps = old.gaps.clone();
+            status.acknowledged_offset = old.acknowledged_offset;
             status.has_holes = old.has_holes;
             status.may_lack_marker = old.may_lack_marker;
         }
         let led = Arc::new(LedPartition {
             mirror_name: mirror.name.clone(),
             entry: entry.clone(),
+            follows_log_start: mirror.log_start_rule.follows(&entry.name),
             leader,
             started_at_ms: self.io.clock.wall().0,
             status: Mutex::new(status),

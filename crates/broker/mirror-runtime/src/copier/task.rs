@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_io::{Backoff, LogRateLimiter, time};
-use klamm_mirror::{Failure, FailureKind, PartitionState, Record, TopicState};
+use klamm_mirror::{Cutover, Failure, FailureKind, PartitionState, Record, TopicState};
 
 use super::interruption::{Interruption, Result};
 use super::local_copy::LocalCopy;
@@ -79,12 +79,7 @@ impl PartitionTask {
     async fn mirror(&mut self) -> Result<()> {
         self.copy.load_history().await?;
         let led = self.copy.led.clone();
-        // Removed tombstones leave no evidence that a retry could check.
-        let mut failures = self.copy.failures.iter();
-        let failure = failures.find(|(revision, failure)| {
-            **revision >= led.entry.revision || failure.kind == FailureKind::SourceCompacted
-        });
-        if let Some((_, failure)) = failure {
+        if let Some((_, failure)) = self.copy.failures.range(led.entry.revision..).next() {
             led.status.lock().failure = Some(failure.clone());
             return Ok(());
         }
@@ -102,21 +97,30 @@ impl PartitionTask {
             .await? {}
     }
 
-    /// Aborts the mirrored transactions, and waits until the log is committed. Needs neither the source nor the history.
+    /// Aborts the mirrored transactions, and waits until the log is committed. A failover needs neither source nor history.
     /// Leaders repeat this after the cutover, because an unclean election can lose the markers.
     async fn stop(&mut self) -> Result<()> {
         let led = self.copy.led.clone();
         // In this order, the append fails if a predecessor on another thread has written the markers in the meantime.
         self.copy.end = led.leader.log()?.end;
-        let open = led.mirrored_transactions()?;
-        self.copy.abort_transactions(&open).await?;
+        // A promotion can still be cancelled, so it must not append a marker that the source lacks.
+        if !led.entry.state.is_promoting() {
+            let open = led.mirrored_transactions()?;
+            self.copy.abort_transactions(&open).await?;
+        }
         if !led.entry.state.is_stopped() {
             self.copy.wait_for_commit(self.copy.end).await?;
         }
         led.status.lock().problem = None;
         led.status.lock().state = PartitionState::Stopped;
-        // The history only adds the gaps and the last known lag to the report.
-        let _ = self.copy.load_history().await;
+        // In a failover, the history only adds the gaps and the last known lag to the report.
+        let loaded = self.copy.load_history().await;
+        if led.entry.state == TopicState::Stopped(Cutover::Promotion) {
+            loaded?;
+            if let Some(start) = self.copy.promoted_start {
+                self.copy.advance_log_start(start).await?;
+            }
+        }
         Ok(())
     }
 

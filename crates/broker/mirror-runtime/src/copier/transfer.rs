@@ -224,7 +224,7 @@ impl<'a> Transfer<'a> {
         if std::mem::take(&mut self.position.is_initial) {
             self.copy.advance_log_start(requested.next).await?;
         }
-        if self.definition.follows_log_start {
+        if self.copy.led.follows_log_start {
             self.copy.advance_log_start(self.position.source_start).await?;
         }
         let mut status = self.copy.led.status.lock();
@@ -243,39 +243,26 @@ impl<'a> Transfer<'a> {
                 format!("the source's batch at offset {end} does not follow the copy; it was truncated or re-created");
             return Err(Interruption::Fail(FailureKind::Diverged, message));
         }
-        if !batches.has_holes {
-            return Ok(());
-        }
-        let log = self.copy.led.leader.log()?;
-        let lag_ms = self
-            .copy
-            .lag()
-            .map_or(i64::MAX, |lag| lag.lag_ms(self.copy.io.clock.wall().0));
-        match log.tombstone_retention_ms {
-            Some(retention_ms) if lag_ms > retention_ms && log.start < end => Err(Interruption::Fail(
-                FailureKind::SourceCompacted,
-                format!(
-                    "the source was compacted after offset {end} while the copy lagged by up to {lag_ms} ms, which exceeds \
-                     delete.retention.ms={retention_ms}, so tombstones and transaction markers may be missing"
-                ),
-            )),
-            _ => Ok(()),
-        }
+        Ok(())
     }
 
-    /// Returns whether the source lacks new records of a topic that is not known to be compacted, and no gap shows this yet.
-    /// Its cleanup policy may have changed since the last sync.
+    /// Returns whether a copy that was complete may have missed a tombstone or marker, and no gap shows this yet. Either it has
+    /// lagged by more than `delete.retention.ms`, or the source's cleanup policy has changed since the last sync.
     fn has_unexpected_holes(&self, batches: &FetchedBatches) -> Result<bool> {
-        // Formats v0 and v1 have no epochs, and their compressed batches always appear to have holes.
-        if !batches.has_holes || batches.epochs.is_empty() || !self.copy.led.status.lock().gaps.is_empty() {
+        if !batches.has_holes {
             return Ok(false);
         }
         let log = self.copy.led.leader.log()?;
-        let was_complete = self
-            .copy
-            .lag()
-            .is_some_and(|lag| lag.progress().caught_up_at_ms.is_some());
-        Ok(was_complete && log.tombstone_retention_ms.is_none() && log.start < self.copy.end)
+        let Some(lag) = self.copy.lag().filter(|lag| lag.progress().caught_up_at_ms.is_some()) else {
+            return Ok(false);
+        };
+        let is_unexpected = match log.tombstone_retention_ms {
+            Some(retention_ms) => lag.lag_ms(self.copy.io.clock.wall().0) > retention_ms,
+            // Formats v0 and v1 have no epochs, and their compressed batches always appear to have holes.
+            None => !batches.epochs.is_empty(),
+        };
+        let (open_gaps, _) = self.copy.led.status.lock().split_gaps(log.start);
+        Ok(is_unexpected && open_gaps.is_empty() && log.start < self.copy.end)
     }
 
     /// Stores the gap before `source_start`, and aborts the open transactions inside it, because their markers may be lost.

@@ -210,7 +210,8 @@ fn check_repetition(existing: &Mirror, settings: &Definition) -> Outcome {
         ),
         (
             "--follow-log-start",
-            stored.follows_log_start == settings.follows_log_start,
+            stored.follows_log_start == settings.follows_log_start
+                && stored.log_start_topics == settings.log_start_topics,
         ),
         (
             "--replication-factor",
@@ -220,7 +221,7 @@ fn check_repetition(existing: &Mirror, settings: &Definition) -> Outcome {
     let mut outcome = Outcome::default();
     for (setting, _) in comparisons.into_iter().filter(|(_, is_equal)| !is_equal) {
         let message = format!(
-            "the mirror {} already exists with a different {setting}; repeat its options, or choose another name",
+            "the mirror {} already exists with a different {setting}; run klamm mirror update, or choose another name",
             existing.name
         );
         outcome.problems.push(Finding::new(FindingKind::Setting, message));

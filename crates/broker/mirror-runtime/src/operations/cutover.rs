@@ -8,10 +8,10 @@
 use std::collections::BTreeSet;
 
 use klamm_mirror::status::{Finding, FindingKind, MirrorStatus, PartitionStatus, TopicStatus};
-use klamm_mirror::{Cutover, Entry, StoredState, TopicState};
+use klamm_mirror::{Cutover, Entry, History, StoredState, TopicState};
 
 use super::destination::{Destination, check_has_topics, check_readable, names_of};
-use super::{CutoverRequest, Outcome, Result, Selection, topic_configs};
+use super::{CutoverRequest, Outcome, Result, Selection, log_starts, topic_configs};
 
 pub(super) async fn fail_over(destination: &Destination, request: &CutoverRequest) -> Result<Outcome> {
     let destination = &destination.skipping_unreadable_state();
@@ -142,8 +142,13 @@ pub(super) async fn make_writable(
     Ok(())
 }
 
-/// Waits until the topics of `outcome` accept writes, and replaces those that are not known to with problems.
-pub(super) async fn wait_until_writable(destination: &Destination, selection: &Selection, outcome: &mut Outcome) {
+/// Waits until the topics of `outcome` accept writes and have their promoted log starts. Others become problems.
+pub(super) async fn wait_until_writable(
+    destination: &Destination,
+    selection: &Selection,
+    history: &History,
+    outcome: &mut Outcome,
+) {
     let names: BTreeSet<String> = outcome.topics.drain(..).collect();
     let deadline = destination.start_wait();
     loop {
@@ -151,7 +156,13 @@ pub(super) async fn wait_until_writable(destination: &Destination, selection: &S
             Ok(observation) => {
                 let mut topics = observation.status.topics;
                 topics.retain(|topic| names.contains(topic.entry.name.as_str()));
-                find_writable(&topics)
+                let (writable, mut problems) = find_writable(&topics);
+                problems.extend(
+                    topics
+                        .iter()
+                        .flat_map(|topic| log_starts::check_advanced(topic, history)),
+                );
+                (writable, problems)
             }
             Err(error) => (Vec::new(), vec![error.into()]),
         };

@@ -123,6 +123,10 @@ impl Destination {
         for findings in [&mut status.problems, &mut status.notes] {
             findings.retain(|finding| finding.topic.as_deref().is_none_or(is_selected));
         }
+        if !deleted.is_empty() {
+            let filter = mirror.definition.topics.compile().map_err(OperationError::Rejected)?;
+            deleted.retain(|entry| filter.matches(&entry.name) != Ok(false));
+        }
         status.notes.extend(deleted.iter().filter_map(describe_deletion));
         status.notes.extend(check_has_topics(&state, &mirror));
         Ok(Observation { state, status, deleted })

@@ -7,14 +7,16 @@ mod creation;
 mod cutover;
 mod deletion;
 mod destination;
-mod doubt;
+mod log_starts;
 mod outcome;
 mod partition_reader;
 mod pausing;
 mod promotion;
+mod proof;
 mod reversal;
 mod source_topics;
 mod topic_configs;
+mod update;
 mod verification;
 
 use std::time::Duration;
@@ -43,12 +45,25 @@ pub struct CreateRequest {
     pub is_dry_run: bool,
 }
 
+#[derive(Clone, Debug)]
+pub struct UpdateRequest {
+    /// The mirror from which `settings` are derived.
+    pub mirror: Mirror,
+    pub settings: Definition,
+    pub acknowledges_gaps: bool,
+    pub is_dry_run: bool,
+}
+
 #[derive(Clone, Debug, Default)]
 pub struct CutoverRequest {
     pub selection: Selection,
     pub is_dry_run: bool,
-    /// Whether a promotion accepts records that the source deleted before they were copied or compared.
+    /// Whether a promotion accepts records of the source that the copy lacks, and transactions whose outcome is unproven.
     pub accepts_gaps: bool,
+    /// Whether a promotion keeps the copied records that the source has deleted.
+    pub keeps_deleted_records: bool,
+    /// Whether a promotion keeps the source's recent revocations of write access.
+    pub keeps_revocations: bool,
     pub comparison: ComparisonScope,
 }
 
@@ -91,6 +106,11 @@ impl Operator {
         Box::pin(creation::create(&self.0, source, request)).await
     }
 
+    /// Changes the settings. With a `source`, it first runs the checks of [`Self::create`] that the change affects.
+    pub async fn update(&self, source: Option<&Client>, request: UpdateRequest) -> Result<Outcome> {
+        Box::pin(update::update(&self.0, source, request)).await
+    }
+
     pub async fn status(&self, selection: &Selection) -> Result<MirrorStatus> {
         let observation = self.0.observe(selection).await?;
         selection.require_match(observation.status.topics.len())?;
@@ -124,6 +144,11 @@ impl Operator {
         mut progress: impl FnMut(u64, u64),
     ) -> Result<Outcome> {
         Box::pin(promotion::promote(&self.0, source, request, &mut progress)).await
+    }
+
+    /// Resumes the copying of the topics whose promotion has not finished.
+    pub async fn cancel_promotion(&self, selection: &Selection) -> Result<Outcome> {
+        Box::pin(promotion::cancel(&self.0, selection)).await
     }
 
     pub async fn failover(&self, request: &CutoverRequest) -> Result<Outcome> {

@@ -1,7 +1,7 @@
 //! The results and errors of the operations.
 
 use klamm_client::ClientError;
-use klamm_mirror::status::{Finding, FindingKind};
+use klamm_mirror::status::{Checklist, Finding, FindingKind};
 use klamm_mirror::sync::{SyncFinding, SyncFindingKind, SyncOutcome};
 use klamm_types::ErrorCode;
 use thiserror::Error;
@@ -13,8 +13,8 @@ pub struct Outcome {
     pub topics: Vec<String>,
     pub problems: Vec<Finding>,
     pub notes: Vec<Finding>,
-    /// Whether a promotion has proven that no selected topic lacks a record.
-    pub is_proven: bool,
+    /// The result of a promotion's checks, or `None` for another operation.
+    pub checklist: Option<Checklist>,
 }
 
 #[derive(Clone, Debug, Error)]
@@ -35,6 +35,11 @@ impl Outcome {
         }
     }
 
+    /// Returns whether a promotion has proven that a client sees what it would have seen at the source.
+    pub fn is_proven(&self) -> bool {
+        self.problems.is_empty() && self.checklist.as_ref().is_some_and(|checklist| checklist.0.is_empty())
+    }
+
     /// Adds the problems and notes of `other`.
     pub(super) fn add_findings(&mut self, other: Self) {
         self.problems.extend(other.problems);
@@ -47,8 +52,14 @@ impl From<SyncOutcome> for Outcome {
         Self {
             topics: outcome.topics,
             problems: outcome.problems.into_iter().map(convert).collect(),
-            notes: outcome.notes.into_iter().map(convert).collect(),
-            is_proven: false,
+            notes: outcome
+                .differences
+                .into_iter()
+                .map(|(_, finding)| finding)
+                .chain(outcome.notes)
+                .map(convert)
+                .collect(),
+            checklist: None,
         }
     }
 }
@@ -85,7 +96,7 @@ impl From<OperationError> for Finding {
     }
 }
 
-fn convert(finding: SyncFinding) -> Finding {
+pub(super) fn convert(finding: SyncFinding) -> Finding {
     let kind = match finding.kind {
         SyncFindingKind::Setting => FindingKind::Setting,
         SyncFindingKind::Permission => FindingKind::Permission,

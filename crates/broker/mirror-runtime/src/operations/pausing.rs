@@ -52,6 +52,10 @@ pub(super) async fn set_paused(destination: &Destination, selection: &Selection,
             outcome
                 .problems
                 .push(finding("the reversal has not finished; repeat create --reverse"));
+        } else if entry.state.is_promoting() {
+            skipped.push(finding(
+                "the promotion has not finished; repeat it, or run promote --cancel",
+            ));
         } else if entry.state.is_active() {
             outcome.problems.push(finding(
                 "another command changed the topic concurrently; repeat this one",

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
-use klamm_client::{Client, ClientError, IsolationLevel, LeaderCache, Target, requests};
+use klamm_client::{Client, ClientError, IsolationLevel, LeaderCache, ListedOffsets, Target, requests};
 use klamm_mirror::Definition;
 use klamm_mirror::status::{Finding, FindingKind, TopicStatus};
 use klamm_mirror::sync::is_internal_topic;
@@ -106,7 +106,7 @@ impl SourceTopics {
         let finished = finished.chain(observation.state.former_topics_of(observation.status.mirror.id));
         let copied: BTreeSet<&str> = existing.chain(finished).map(|entry| entry.name.as_str()).collect();
         let message = "the source's topic has no copy; check klamm mirror status, copy a deleted topic again with resume and \
-                       --topics, or select the other topics with --topics";
+                       --topics, or run update --exclude-topics";
         let missing = self.matching.iter().filter(|name| !copied.contains(name.as_str()));
         missing
             .map(|name| Finding::new(FindingKind::MissingTopic, message).for_topic(name))
@@ -157,12 +157,24 @@ impl Offsets {
             .map(|partition| (partition.clone(), timestamp))
             .collect();
         let listed = Box::pin(client.list_available_offsets(&queries, isolation)).await?;
-        Ok(Self(
+        Ok(Self::new(listed))
+    }
+
+    /// Lists the log end offsets, which include the `acks=1` records that no consumer can read yet.
+    pub(super) async fn list_log_ends(source: &Client, partitions: &[TopicPartition]) -> Result<Self> {
+        Box::pin(source.list_log_end_offsets(partitions))
+            .await
+            .map(Self::new)
+            .map_err(OperationError::Source)
+    }
+
+    fn new(listed: ListedOffsets) -> Self {
+        Self(
             listed
                 .into_iter()
                 .map(|(partition, result)| (partition, result.map(|found| found.offset)))
                 .collect(),
-        ))
+        )
     }
 
     pub(super) fn is_absent(&self, partition: &TopicPartition) -> bool {

@@ -15,8 +15,8 @@ use klamm_mirror::status::{
 use klamm_types::{ErrorCode, TopicPartition};
 
 use super::destination::{Destination, names_of};
-use super::doubt::{Doubt, reject_doubts};
-use super::partition_reader::PartitionReader;
+
+use super::partition_reader::{FetchTurns, PartitionReader};
 use super::source_topics::{Offsets, SourceTopics, partitions_of};
 use super::{ComparisonScope, CutoverRequest, OperationError, Outcome, Result, Selection, topic_configs};
 
@@ -32,7 +32,7 @@ pub struct Verification {
 pub(super) struct RecordProof {
     pub(super) problems: Vec<Finding>,
     /// The partitions that are not proven to equal the source.
-    pub(super) uncompared: BTreeMap<TopicPartition, Doubt>,
+    pub(super) differences: Vec<Finding>,
     pub(super) has_read_records: bool,
 }
 
@@ -45,14 +45,13 @@ struct Verifier<'a> {
     start_offsets: Option<Offsets>,
     /// The partitions that were already being copied when the offsets were listed.
     started: BTreeSet<TopicPartition>,
-    /// The kind of finding for a comparison that ends without a verdict, which is a problem only in a promotion.
-    inconclusive: FindingKind,
 }
 
 /// The logs of one cluster when the verification started.
 struct Side<'a> {
     name: &'static str,
     client: &'a Client,
+    turns: FetchTurns,
     leaders: LeaderCache,
     starts: Offsets,
     ends: Offsets,
@@ -63,6 +62,8 @@ struct Job {
     partition: TopicPartition,
     comparison: Comparison,
     has_holes: bool,
+    /// Whether the leader could not prove that the source continued the copy.
+    is_discontinuous: bool,
     may_lack_marker: bool,
     findings: Vec<Finding>,
 }
@@ -103,49 +104,37 @@ pub(super) async fn prove_records(
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<RecordProof> {
     let scope = request.comparison;
-    let mut verifier = Box::pin(Verifier::new(destination, source, status, &Selection::default())).await?;
-    verifier.inconclusive = FindingKind::Unknown;
+    let verifier = Box::pin(Verifier::new(destination, source, status, &Selection::default())).await?;
+
     let mut jobs = verifier.plan(status.read_only_topics());
     let mut proof = RecordProof::default();
-    jobs.retain(|job| scope == ComparisonScope::All || job.comparison.compaction != Compaction::Never);
+    jobs.retain(|job| {
+        scope == ComparisonScope::All || job.is_discontinuous || job.comparison.compaction != Compaction::Never
+    });
     if scope == ComparisonScope::None {
+        let message = "the copy may show deleted keys or aborted records, because the comparison was skipped";
         proof
-            .uncompared
-            .extend(jobs.into_iter().map(|job| (job.partition, Doubt::Skipped)));
+            .differences
+            .extend(jobs.iter().map(|job| job.describe_doubt(message)));
         return Ok(proof);
     }
-    let with_holes = jobs.iter().filter(|job| job.has_holes);
-    let with_holes: Vec<TopicPartition> = with_holes.map(|job| job.partition.clone()).collect();
-    // The source's log start is checked first to fail early, and again because it can advance during the comparison.
-    let mut expired = verifier.find_expired(&with_holes).await?;
-    if request.accepts_gaps || expired.is_empty() {
-        proof.has_read_records = !jobs.is_empty();
-        let (verification, doubts) = verifier.run(jobs, progress).await;
-        proof.problems = verification.outcome.problems;
-        if request.accepts_gaps {
-            proof.uncompared = doubts;
-        } else {
-            proof.problems.extend(reject_doubts(&doubts));
-        }
-        expired = verifier.find_expired(&with_holes).await?;
-    }
-    for (partition, error) in expired {
-        let problem = match error {
-            Some(finding) => finding,
-            None if request.accepts_gaps => {
-                proof.uncompared.insert(partition, Doubt::ExpiredOnSource);
-                continue;
-            }
-            None => {
-                let reason = Doubt::ExpiredOnSource.describe();
-                Finding::new(FindingKind::Gap, format!("{reason}. A promotion needs --accept-gaps"))
-            }
-        };
-        proof
-            .problems
-            .push(problem.for_partition(&partition.topic, partition.partition.0));
+    proof.has_read_records = !jobs.is_empty();
+    let (verification, doubts) = verifier.run(jobs, progress).await;
+    proof.problems = verification.outcome.problems;
+    if request.accepts_gaps {
+        proof.differences = doubts;
+    } else {
+        proof.problems.extend(reject_doubts(&doubts));
     }
     Ok(proof)
+}
+
+fn reject_doubts(doubts: &[Finding]) -> impl Iterator<Item = Finding> {
+    doubts.iter().map(|doubt| Finding {
+        kind: FindingKind::Unknown,
+        message: format!("{}. Promote with --accept-gaps, or {RECOPY_REMEDY}", doubt.message),
+        ..doubt.clone()
+    })
 }
 
 /// Compares the last offset of each read-only partition, and returns the problems.
@@ -200,7 +189,6 @@ impl<'a> Verifier<'a> {
             cleanup_policies,
             start_offsets,
             started: find_started(&status.topics),
-            inconclusive: FindingKind::NotCompared,
         })
     }
 
@@ -223,6 +211,11 @@ impl<'a> Verifier<'a> {
                     partition: TopicPartition::new(&topic.entry.name, status.partition),
                     comparison: Comparison::new(self.mapping, compaction),
                     has_holes: status.has_holes(),
+                    is_discontinuous: status
+                        .report
+                        .iter()
+                        .flat_map(|report| &report.gaps)
+                        .any(|gap| gap.start_offset == gap.end_offset),
                     may_lack_marker: report.is_none_or(|report| report.may_lack_marker),
                     findings: Vec::new(),
                 };
@@ -253,7 +246,7 @@ impl<'a> Verifier<'a> {
         if job.has_holes && mirror.start < start {
             job.findings.push(Finding::new(
                 FindingKind::NotCompared,
-                Doubt::ExpiredOnSource.describe(),
+                "the offsets that only the copy has may show deleted keys or aborted records",
             ));
         }
         let policy = self.cleanup_policies.get(job.partition.topic.as_str());
@@ -287,27 +280,8 @@ impl<'a> Verifier<'a> {
         Ok(())
     }
 
-    /// Returns the partitions whose copy starts before the source, so that a missed tombstone can apply to a record that
-    /// cannot be compared. A partition whose offsets are unknown is returned with the error.
-    async fn find_expired(&self, partitions: &[TopicPartition]) -> Result<Vec<(TopicPartition, Option<Finding>)>> {
-        let starts = list(self.source.client, partitions, EARLIEST_TIMESTAMP)
-            .await
-            .map_err(OperationError::Source)?;
-        let mut expired = Vec::new();
-        for partition in partitions {
-            match (starts.get(partition, "source"), self.mirror.offsets(partition)) {
-                (Ok(start), Ok(copy)) if start <= copy.start => {}
-                (start, copy) => expired.push((partition.clone(), start.and(copy).err())),
-            }
-        }
-        Ok(expired)
-    }
-
-    async fn run(
-        &self,
-        jobs: Vec<Job>,
-        progress: &mut dyn FnMut(u64, u64),
-    ) -> (Verification, BTreeMap<TopicPartition, Doubt>) {
+    /// Returns the result, and the transactions whose outcome is in doubt.
+    async fn run(&self, jobs: Vec<Job>, progress: &mut dyn FnMut(u64, u64)) -> (Verification, Vec<Finding>) {
         let total = jobs.iter().map(Job::remaining_count).fold(0, u64::saturating_add);
         let progress = RefCell::new(progress);
         let advance = &|offsets| (progress.borrow_mut())(offsets, total);
@@ -317,12 +291,15 @@ impl<'a> Verifier<'a> {
             job
         });
         let mut verification = Verification::default();
-        let mut doubts = BTreeMap::new();
+        let mut doubts = Vec::new();
         let mut finished = comparisons.buffered(CONCURRENT_PARTITIONS_MAX);
         while let Some(job) = finished.next().await {
             verification.compared_records += job.comparison.equal_records;
             if let Some(offset) = job.find_unproven_commit() {
-                doubts.insert(job.partition.clone(), Doubt::UnprovenCommit { offset });
+                doubts.push(job.describe_doubt(&format!(
+                    "the transaction at offset {offset} may have another outcome than on the source, which may have \
+                     compacted its marker before it was copied, so read_committed consumers may receive aborted records"
+                )));
             }
             for finding in job.findings {
                 let outcome = &mut verification.outcome;
@@ -349,12 +326,12 @@ impl<'a> Verifier<'a> {
 
     async fn compare_once(&self, job: &mut Job, advance: &dyn Fn(u64)) -> Result<(), Finding> {
         let partition = job.partition.clone();
-        let mut source = PartitionReader::new(self.source.client, &self.source.leaders, &partition);
-        let mut mirror = PartitionReader::new(self.mirror.client, &self.mirror.leaders, &partition);
+        let mut source = PartitionReader::new(self.source.client, &self.source.turns, &self.source.leaders, &partition);
+        let mut mirror = PartitionReader::new(self.mirror.client, &self.mirror.turns, &self.mirror.leaders, &partition);
         while !job.comparison.remaining().is_empty() {
             let before = job.remaining_count();
-            self.source.refill(&mut source, job, self.inconclusive).await?;
-            self.mirror.refill(&mut mirror, job, self.inconclusive).await?;
+            self.source.refill(&mut source, job).await?;
+            self.mirror.refill(&mut mirror, job).await?;
             job.comparison
                 .advance(source.batches(), mirror.batches())
                 .map_err(|error| match error {
@@ -380,7 +357,7 @@ impl<'a> Verifier<'a> {
                 return Err(Finding::new(FindingKind::Difference, message));
             }
             Some(_) => (
-                self.inconclusive,
+                FindingKind::Unknown,
                 "only one side of the compacted topic has them; to check for missed tombstones, repeat the command while \
                  the source is idle",
             ),
@@ -421,6 +398,7 @@ impl<'a> Side<'a> {
             name,
             client,
             leaders,
+            turns: FetchTurns::default(),
             starts,
             ends,
         })
@@ -431,12 +409,7 @@ impl<'a> Side<'a> {
     }
 
     /// Fetches until `reader` has the job's next offset, or skips the offsets that this side has removed.
-    async fn refill(
-        &self,
-        reader: &mut PartitionReader<'_>,
-        job: &mut Job,
-        inconclusive: FindingKind,
-    ) -> Result<(), Finding> {
+    async fn refill(&self, reader: &mut PartitionReader<'_>, job: &mut Job) -> Result<(), Finding> {
         let Range { start, end } = job.comparison.remaining();
         let unreadable = |reason: &dyn std::fmt::Display| {
             Finding::new(
@@ -453,7 +426,7 @@ impl<'a> Side<'a> {
                     end - 1,
                     self.name
                 );
-                return Err(Finding::new(inconclusive, message));
+                return Err(Finding::new(FindingKind::Unknown, message));
             } else if fetches == EMPTY_FETCHES_MAX {
                 return Err(unreadable(&"the leader returns no records"));
             } else if fetches > 0 {
@@ -479,6 +452,10 @@ impl<'a> Side<'a> {
 }
 
 impl Job {
+    fn describe_doubt(&self, message: &str) -> Finding {
+        Finding::new(FindingKind::NotCompared, message).for_partition(&self.partition.topic, self.partition.partition.0)
+    }
+
     fn skip(&mut self, offsets: Range<i64>, reason: &str) {
         if !offsets.is_empty() {
             let message = format!(

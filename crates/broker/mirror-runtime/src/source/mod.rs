@@ -5,16 +5,19 @@
 //! redirect a broker's credentials.
 
 mod settings;
+mod token_cache;
 
 use std::path::Path;
 use std::time::Duration;
 
 use klamm_client::{Client, ClientConfig, ClientError, Target, requests};
-use klamm_config::Properties;
+
 use klamm_config::keys::KLAMM_MIRROR_SOURCES_DIR;
 use klamm_io::{Io, time};
 use klamm_mirror::SourceLocation;
 use klamm_protocol::ApiKey;
+
+pub use token_cache::TokenCache;
 
 /// A read-only client of a source cluster. Clones share their connections.
 #[derive(Clone, Debug)]
@@ -30,7 +33,7 @@ pub enum SourceError {
     Settings(Vec<String>),
     #[error("cannot connect to the source: {0}")]
     Connection(#[from] ClientError),
-    #[error("the source {0}; mirroring needs the protocol of Kafka 2.1 or later")]
+    #[error("the source {0}; mirroring needs the protocol of Kafka 2.1 or later, so use MirrorMaker 2 instead")]
     Unsupported(String),
     #[error("the source has the cluster ID {actual}, but the mirror copies the cluster {expected}; check its address")]
     OtherCluster { expected: String, actual: String },
@@ -42,6 +45,7 @@ impl Source {
         io: &Io,
         location: &SourceLocation,
         sources_dir: &str,
+        tokens: &TokenCache,
         expected_cluster_id: Option<&str>,
     ) -> Result<Self, SourceError> {
         // Any client that may alter the cluster's configs can have written the location.
@@ -58,6 +62,7 @@ impl Source {
                 Self::from_file(
                     io,
                     &Path::new(sources_dir).join(location.to_string()),
+                    tokens,
                     expected_cluster_id,
                 )
                 .await
@@ -66,31 +71,27 @@ impl Source {
     }
 
     /// Connects with a client properties file, which must have `bootstrap.servers`.
-    pub async fn from_file(io: &Io, path: &Path, expected_cluster_id: Option<&str>) -> Result<Self, SourceError> {
+    pub async fn from_file(
+        io: &Io,
+        path: &Path,
+        tokens: &TokenCache,
+        expected_cluster_id: Option<&str>,
+    ) -> Result<Self, SourceError> {
         let properties = settings::read_file(io, path).await?;
-        let mut outcome = Self::from_properties(io, properties, expected_cluster_id).await;
+        let mut outcome = Box::pin(settings::load(io, properties, tokens)).await;
         if let Err(SourceError::Settings(problems)) = &mut outcome {
             for problem in problems {
                 *problem = format!("{}: {problem}", path.display());
             }
         }
-        outcome
-    }
-
-    /// Like [`Self::from_file`], for properties whose config provider variables are not resolved yet.
-    pub async fn from_properties(
-        io: &Io,
-        properties: Properties,
-        expected_cluster_id: Option<&str>,
-    ) -> Result<Self, SourceError> {
-        let config = Box::pin(settings::load(io, properties)).await?;
-        Box::pin(Self::connect(io, config, expected_cluster_id)).await
+        Box::pin(Self::connect(io, outcome?, expected_cluster_id)).await
     }
 
     async fn connect(io: &Io, mut config: ClientConfig, expected: Option<&str>) -> Result<Self, SourceError> {
         config.connection.is_read_only = true;
         config.connection.negotiates_sasl_version = true;
         config.detects_missing_sasl = true;
+        config.authentication_retries = AUTHENTICATION_RETRIES;
         let discovery = Client::new(io.clone(), config.clone());
         let Ok(identified) = time::timeout(CONNECT_TIMEOUT, identify(&discovery)).await else {
             let servers: Vec<String> = config.bootstrap.iter().map(ToString::to_string).collect();
@@ -167,3 +168,5 @@ async fn identify(client: &Client) -> Result<String, SourceError> {
 const VERSIONS_MIN: [(ApiKey, i16); 3] = [(ApiKey::Metadata, 7), (ApiKey::Fetch, 10), (ApiKey::ListOffsets, 4)];
 /// This is below the default request timeout, so that a broker responds to a probe of a silent source in time.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
+/// Wrong credentials are reported after about six seconds.
+pub(crate) const AUTHENTICATION_RETRIES: u32 = 5;

@@ -9,7 +9,7 @@ use klamm_config::{Properties, check_client_properties};
 use klamm_io::Io;
 use klamm_lifecycle::{LocalSource, SecuritySettings, apply_client_timeouts};
 
-use super::SourceError;
+use super::{SourceError, TokenCache};
 
 pub(super) fn for_address(servers: &str) -> Result<ClientConfig, SourceError> {
     Ok(default_config(Endpoint::parse_list(servers)?))
@@ -27,7 +27,7 @@ pub(super) async fn read_file(io: &Io, path: &Path) -> Result<Properties, Source
     Properties::parse_client_file(&bytes).map_err(|error| SourceError::setting(format!("cannot parse {path}: {error}")))
 }
 
-pub(super) async fn load(io: &Io, properties: Properties) -> Result<ClientConfig, SourceError> {
+pub(super) async fn load(io: &Io, properties: Properties, tokens: &TokenCache) -> Result<ClientConfig, SourceError> {
     let job_io = io.clone();
     // A config provider may query the Kubernetes API.
     let loaded = io
@@ -35,7 +35,7 @@ pub(super) async fn load(io: &Io, properties: Properties) -> Result<ClientConfig
         .run_remote_call(move || load_blocking(&job_io, &properties))
         .await;
     let (mut config, security) = loaded.map_err(SourceError::Settings)?;
-    config.connection.security = security.start(io).map_err(SourceError::setting)?;
+    config.connection.security = tokens.start(io, security).map_err(SourceError::setting)?;
     Ok(config)
 }
 
@@ -108,7 +108,12 @@ mod tests {
         awsAccessKeyId=\"id\" awsSecretAccessKey=\"hunter2\"";
 
     async fn load_text(io: &Io, text: &str) -> Result<ClientConfig, SourceError> {
-        load(io, Properties::parse_client_file(text.as_bytes()).unwrap()).await
+        load(
+            io,
+            Properties::parse_client_file(text.as_bytes()).unwrap(),
+            &TokenCache::default(),
+        )
+        .await
     }
 
     #[test]
@@ -121,7 +126,7 @@ mod tests {
                     &["bootstrap.servers", "request.timeout.ms", "security.protocol"][..],
                 ),
                 ("bootstrap.servers=a:1\nclient.id=${env:hunter2}", &["client.id"]),
-                (&format!("{IAM} awsRoleArn=\"r\";"), &["awsRoleArn"]),
+                (&format!("{IAM} awsProfileName=\"r\";"), &["awsProfileName"]),
                 (IAM, &["sasl.jaas.config"]),
             ] {
                 let problems = load_text(&host.io(), text).await.unwrap_err().problems();
@@ -134,10 +139,35 @@ mod tests {
     }
 
     #[test]
+    fn a_reconnection_reuses_the_token_until_the_properties_change() {
+        sim::run(1, |simulation| async move {
+            let host = simulation.host("broker");
+            let cache = TokenCache::default();
+            let mut tokens = Vec::new();
+            for subject in ["a", "a", "b"] {
+                let text = format!(
+                    "bootstrap.servers=a:1\nsecurity.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\n\
+                     sasl.jaas.config=org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required \
+                     unsecuredLoginStringClaim_sub=\"{subject}\";"
+                );
+                let properties = Properties::parse_client_file(text.as_bytes()).unwrap();
+                let config = load(&host.io(), properties, &cache).await.unwrap();
+                tokens.push(config.connection.security.tokens.unwrap().token().await.unwrap().value);
+                // A new token would have another issue time.
+                klamm_io::time::sleep(Duration::from_secs(5)).await;
+            }
+            assert!(tokens[0].value() == tokens[1].value() && tokens[1].value() != tokens[2].value());
+        });
+    }
+
+    #[test]
     fn the_properties_of_msk_iam_produce_a_token() {
         sim::run(1, |simulation| async move {
             let host = simulation.host("broker");
             let config = load_text(&host.io(), &format!("{IAM};")).await.unwrap();
+            load_text(&host.io(), &format!("{IAM} awsRoleArn=\"r\";"))
+                .await
+                .unwrap();
             assert!(!format!("{config:?}").contains("hunter2"));
             let token = config.connection.security.tokens.unwrap().token().await.unwrap();
             // The prefix is `https://kafka.eu-west-1.` in base64.

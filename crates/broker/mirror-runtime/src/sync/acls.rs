@@ -9,45 +9,75 @@ use klamm_client::{
 };
 use klamm_lifecycle::no_error;
 use klamm_mirror::StoredState;
-use klamm_mirror::sync::{AclScope, SyncFindingKind, acl_record, created_acls};
+use klamm_mirror::sync::{AclScope, Revocations, SyncFindingKind, acl_record, created_acls};
 use klamm_types::ErrorCode;
 
 use super::round::{Role, Round, SyncResult, invalid, local_error, omitted, send_once, source_error};
 use crate::store::HistoryReader;
 
-pub(super) async fn sync(round: &mut Round<'_>, source: &Client, history: &mut HistoryReader) -> SyncResult {
+/// The ACLs of both clusters after a sync, or after the sync that a dry run has planned.
+pub(super) struct SyncedAcls {
+    pub(super) source: BTreeSet<Acl>,
+    pub(super) local: BTreeSet<Acl>,
+    pub(super) withheld: Vec<Acl>,
+    pub(super) revocations: Revocations,
+}
+
+/// Returns `None` if no topic follows the source.
+pub(super) async fn sync(
+    round: &mut Round<'_>,
+    source: &Client,
+    history: &mut HistoryReader,
+) -> SyncResult<Option<SyncedAcls>> {
     let originals = read_source(round, source).await?;
     let created = created_acls(round.read_history(history).await?, round.mirror.id).map_err(invalid)?;
     round.reload_state().await?;
     let topics = round.followed_topics();
     if topics.is_empty() {
-        return Ok(());
+        return Ok(None);
     }
-    let local = read_local(round).await?;
+    let mut revocations = Revocations::load(history.history(), round.mirror.id).map_err(invalid)?;
+    let mut local = read_local(round).await?;
     let groups = round.mirror.definition.groups.compile().map_err(invalid)?;
     let scope = AclScope {
         topics: topics.iter().map(String::as_str).collect(),
         groups: &groups,
-        has_stopped_topics: round
+        moved_topics: round
             .state
             .topics_of(round.mirror.id)
-            .any(|entry| entry.state.is_stopped()),
+            .filter(|entry| !entry.state.is_active())
+            .map(|entry| entry.name.as_str())
+            .collect(),
     };
     let plan = scope.plan(&originals, &local, &created).map_err(invalid)?;
-    if plan.retained_count > 0 {
-        let count = plan.retained_count;
+    if !plan.withheld.is_empty() && matches!(round.role, Role::LeaseHolder(_)) {
         let message = format!(
-            "{count} ACLs that the source has deleted remain, because a cutover has started; review them with klamm acls"
+            "ACL changes of the source ({}) are not copied, because clients have moved; review them with klamm acls",
+            plan.withheld.len()
         );
         round.outcome.notes.push(SyncFindingKind::Permission.finding(message));
     }
-    delete(round, &plan.deleted_allows).await?;
-    if !plan.created_denies.is_empty() || !plan.created_allows.is_empty() {
-        Box::pin(check_direction(round, source)).await?;
+    let records = revocations.add(&plan, &created, round.store.cluster().wall_ms());
+    if !round.is_dry_run {
+        round.append_history(&records).await?;
+        delete(round, &plan.deleted_allows).await?;
+        if !plan.created_denies.is_empty() || !plan.created_allows.is_empty() {
+            Box::pin(check_direction(round, source)).await?;
+        }
+        create(round, &plan.created_denies, &created).await?;
+        create(round, &plan.created_allows, &created).await?;
+        delete(round, &plan.deleted_denies).await?;
     }
-    create(round, &plan.created_denies, &created).await?;
-    create(round, &plan.created_allows, &created).await?;
-    delete(round, &plan.deleted_denies).await
+    local.extend(plan.created_allows.into_iter().chain(plan.created_denies));
+    for acl in plan.deleted_allows.iter().chain(&plan.deleted_denies) {
+        local.remove(acl);
+    }
+    Ok(Some(SyncedAcls {
+        source: originals,
+        local,
+        withheld: plan.withheld,
+        revocations,
+    }))
 }
 
 /// Fails if the source copies ACLs from this cluster. An ACL does not show its origin, so the source's copy of an ACL that is
@@ -97,13 +127,27 @@ async fn read_source_mirrors(source: &Client) -> Result<StoredState, ClientError
     }
 }
 
-pub(super) async fn read_source(round: &mut Round<'_>, source: &Client) -> SyncResult<BTreeSet<Acl>> {
+/// Returns `None` if the source has no authorizer.
+pub(super) async fn list_source(source: &Client) -> SyncResult<Option<BTreeSet<Acl>>> {
     let request = acl_requests::describe(&AclFilter::ANY);
     let response = Box::pin(source.send(Target::Any, &request, |response| ErrorCode(response.error_code))).await;
     let acls = response.and_then(acl_requests::read_described);
-    let acls = acls.map_err(|error| source_error("list the ACLs", "Describe on the cluster", &error))?;
-    let acls =
-        acls.ok_or_else(|| invalid("cannot copy ACLs, because the source has no authorizer; omit --acls".to_owned()))?;
+    acls.map_err(|error| source_error("list the ACLs", "Describe on the cluster", &error))
+}
+
+/// Returns `None` if this cluster has no authorizer.
+pub(super) async fn list_local(round: &Round<'_>) -> SyncResult<Option<BTreeSet<Acl>>> {
+    let request = acl_requests::describe(&AclFilter::ANY);
+    let response = round.store.cluster().send_any(&request, no_error).await;
+    response
+        .and_then(acl_requests::read_described)
+        .map_err(|error| local_error("list the ACLs", &error))
+}
+
+pub(super) async fn read_source(round: &mut Round<'_>, source: &Client) -> SyncResult<BTreeSet<Acl>> {
+    let acls = list_source(source)
+        .await?
+        .ok_or_else(|| invalid("cannot copy ACLs, because the source has no authorizer; omit --acls".to_owned()))?;
     if matches!(round.role, Role::Command(_)) {
         let count = acls
             .iter()
@@ -117,20 +161,12 @@ pub(super) async fn read_source(round: &mut Round<'_>, source: &Client) -> SyncR
 }
 
 pub(super) async fn read_local(round: &Round<'_>) -> SyncResult<BTreeSet<Acl>> {
-    let response = round
-        .store
-        .cluster()
-        .send_any(&acl_requests::describe(&AclFilter::ANY), no_error)
-        .await;
-    let acls = response
-        .and_then(acl_requests::read_described)
-        .map_err(|error| local_error("list the ACLs", &error))?;
-    acls.ok_or_else(|| {
+    list_local(round).await?.ok_or_else(|| {
         invalid("cannot copy ACLs, because this cluster has no authorizer; set authorizer.class.name".to_owned())
     })
 }
 
-async fn create(round: &Round<'_>, acls: &[Acl], recorded: &BTreeSet<Acl>) -> SyncResult {
+pub(super) async fn create(round: &Round<'_>, acls: &[Acl], recorded: &BTreeSet<Acl>) -> SyncResult {
     let records: Vec<_> = acls
         .iter()
         .filter(|acl| !recorded.contains(acl))
@@ -151,7 +187,7 @@ async fn create(round: &Round<'_>, acls: &[Acl], recorded: &BTreeSet<Acl>) -> Sy
     Ok(())
 }
 
-async fn delete(round: &Round<'_>, acls: &[Acl]) -> SyncResult {
+pub(super) async fn delete(round: &Round<'_>, acls: &[Acl]) -> SyncResult {
     for acls in acls.chunks(ACLS_PER_REQUEST_MAX) {
         let request = acl_requests::delete(acls.iter().map(exact_filter).collect());
         let response = send_once(round.store.cluster(), &request).await;

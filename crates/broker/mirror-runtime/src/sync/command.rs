@@ -12,7 +12,7 @@ use klamm_types::{ErrorCode, Uuid};
 
 use super::offsets::{self, OffsetSync};
 use super::round::{PROBE_NAME, Role, Round, SyncResult, invalid, source_error};
-use super::{acls, configs, source_groups, topics};
+use super::{access, acls, configs, source_groups, topics};
 use crate::store::{HistoryReader, Store};
 
 /// The sync operations of one mirror. Each can be repeated, and is safe while the lease holder syncs the same mirror.
@@ -22,13 +22,24 @@ pub struct MirrorSync<'a> {
     mirror: &'a Mirror,
 }
 
+/// The point of a promotion at which it syncs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PromotionStep {
+    DryRun,
+    Copying,
+    Stopped,
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Operation {
     Check,
     CreateTopics,
     AddPartitions,
-    SyncOnce,
-    CheckGroups,
+    Promote {
+        step: PromotionStep,
+        keeps_revocations: bool,
+    },
+    RefreshOffsets,
     AdoptGroups,
 }
 
@@ -50,14 +61,26 @@ impl<'a> MirrorSync<'a> {
         outcome
     }
 
-    /// Syncs the configs, group offsets and ACLs of `topics`, even if they are stopping.
-    pub async fn sync_once(&self, topics: &[String]) -> SyncOutcome {
-        self.run(Operation::SyncOnce, topics).await
+    /// Syncs the configs, group offsets and ACLs of `topics`, even if they are stopping, and finds the remaining differences.
+    pub async fn sync_for_promotion(
+        &self,
+        topics: &[String],
+        step: PromotionStep,
+        keeps_revocations: bool,
+    ) -> SyncOutcome {
+        self.run(
+            Operation::Promote {
+                step,
+                keeps_revocations,
+            },
+            topics,
+        )
+        .await
     }
 
-    /// Names the groups that may still read `topics` at the source, and those that a sync would skip. It changes nothing.
-    pub async fn check_groups(&self, topics: &[String]) -> SyncOutcome {
-        self.run(Operation::CheckGroups, topics).await
+    /// Syncs the group offsets of `topics` in one round, without waiting for their consumers to stop.
+    pub async fn refresh_offsets(&self, topics: &[String]) -> SyncOutcome {
+        self.run(Operation::RefreshOffsets, topics).await
     }
 
     /// Lets a reversed mirror overwrite the local offsets in `topics`, until their group commits here again.
@@ -80,7 +103,7 @@ impl<'a> MirrorSync<'a> {
             let has_failed = round.outcome.is_incomplete();
             let may_retry = has_failed && cluster.now().since(*first_failure.get_or_insert(cluster.now())) < RETRY_TIME;
             rounds += 1;
-            if !(may_retry || round.has_changes) {
+            if !(may_retry || round.has_changes) || operation == Operation::RefreshOffsets {
                 return round.outcome;
             } else if rounds == ROUNDS_MAX {
                 if round.outcome.problems.is_empty() {
@@ -113,8 +136,11 @@ impl<'a> MirrorSync<'a> {
                 Ok(())
             }
             Operation::AddPartitions => Box::pin(topics::add_partitions(round)).await,
-            Operation::SyncOnce => Box::pin(sync_once(round, self.source, topics, history)).await,
-            Operation::CheckGroups => Box::pin(OffsetSync::dry_run().sync(round, Some(self.source), history)).await,
+            Operation::Promote {
+                step,
+                keeps_revocations,
+            } => Box::pin(sync_once(round, self.source, topics, history, step, keeps_revocations)).await,
+            Operation::RefreshOffsets => Box::pin(OffsetSync::default().sync(round, Some(self.source), history)).await,
             Operation::AdoptGroups => Box::pin(offsets::adopt(round, topics, history)).await,
         }
     }
@@ -125,7 +151,10 @@ async fn sync_once(
     source: &Client,
     topics: &BTreeSet<String>,
     history: &mut HistoryReader,
+    step: PromotionStep,
+    keeps_revocations: bool,
 ) -> SyncResult {
+    round.is_dry_run = step == PromotionStep::DryRun;
     let followed = round.followed_topics();
     for topic in topics.difference(&followed) {
         if round.entry(topic).is_none_or(|entry| !entry.state.is_stopped()) {
@@ -142,10 +171,8 @@ async fn sync_once(
     if round.has_changes {
         return Ok(());
     }
-    if round.mirror.definition.syncs_acls {
-        let result = Box::pin(acls::sync(round, source, history)).await;
-        round.report(result);
-    }
+    let result = Box::pin(access::sync(round, source, history, step, keeps_revocations)).await;
+    round.report(result);
     Box::pin(configs::sync(round, source, &Vec::from_iter(followed))).await
 }
 
@@ -207,6 +234,12 @@ async fn check_read_access(round: &mut Round<'_>, source: &Client, topics: &[Str
 async fn check_hidden_topics(round: &mut Round<'_>, source: &Client, has_topics: bool) -> SyncResult {
     let filter = &round.mirror.definition.topics;
     let matcher = filter.compile().map_err(invalid)?;
+    let lacks_schemas = round.source.topics.contains_key(SCHEMAS_TOPIC) && matcher.matches(SCHEMAS_TOPIC) == Ok(false);
+    if lacks_schemas {
+        let message =
+            format!("the source's schemas are not copied; add {SCHEMAS_TOPIC} to the topics if consumers need them");
+        round.outcome.notes.push(SyncFindingKind::MissingTopic.finding(message));
+    }
     let mut names: Vec<String> = filter
         .include
         .iter()
@@ -249,6 +282,7 @@ fn report_denied_topic(round: &mut Round<'_>, topic: &str) {
         .push(source_error(format!("read topic {topic}"), "Read on the topic", &error).with_topic(topic));
 }
 
+const SCHEMAS_TOPIC: &str = "_schemas";
 const RETRY_TIME: Duration = Duration::from_secs(10);
 const ROUNDS_MAX: u32 = 30;
 const TOPICS_PER_FETCH_MAX: usize = 1_000;

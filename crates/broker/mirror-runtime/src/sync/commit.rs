@@ -59,11 +59,10 @@ impl CommitFence {
             let expected = parse_topic(key).ok_or(ErrorCode::INVALID_REQUEST)?;
             let prefix = Entry::topic_prefix(&expected);
             let following = configs.range::<_, String>(prefix.clone()..);
-            let mut stage = None;
-            for (key, _) in following.take_while(|(key, _)| key.starts_with(&prefix)) {
-                stage = stage.max(Some(parse_topic(key).ok_or(FENCED)?.cutover_stage()));
-            }
-            if stage != Some(expected.cutover_stage()) {
+            let stored = following.take_while(|(key, _)| key.starts_with(&prefix));
+            let entries: Option<Vec<TopicEntry>> = stored.map(|(key, _)| parse_topic(key)).collect();
+            let current = entries.ok_or(FENCED)?.into_iter().max_by_key(TopicEntry::precedence);
+            if current.map(|entry| entry.cutover_stage()) != Some(expected.cutover_stage()) {
                 return Err(FENCED);
             }
         }

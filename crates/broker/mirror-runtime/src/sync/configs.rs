@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use klamm_client::{Client, ClientError, Target, requests, resource_type};
 use klamm_lifecycle::{Cluster, no_error};
 use klamm_mirror::Entry;
-use klamm_mirror::sync::{ConfigPlan, SyncFinding, SyncFindingKind, TopicConfigs, described_keys};
+use klamm_mirror::status::Check;
+use klamm_mirror::sync::{ConfigPlan, ProtectionPlan, SyncFinding, SyncFindingKind, TopicConfigs, described_keys};
 use klamm_protocol::messages::DescribeConfigsResponse;
 use klamm_protocol::messages::incremental_alter_configs_request::AlterableConfig;
 use klamm_types::ErrorCode;
@@ -22,6 +23,7 @@ pub(super) async fn sync(round: &mut Round<'_>, source: &Client, topics: &[Strin
     let mut changes = Vec::new();
     let mut entries = Vec::new();
     let mut reports = None;
+    let log_start_rule = round.mirror.definition.log_start_rule();
     for (topic, local) in describe(round, None, topics).await? {
         let Some(original) = originals.get(&topic).filter(|_| round.follows(&topic)) else {
             continue;
@@ -31,7 +33,14 @@ pub(super) async fn sync(round: &mut Round<'_>, source: &Client, topics: &[Strin
             .entry(&topic)
             .filter(|entry| limit.is_some() && entry.max_message_bytes != limit);
         entries.extend(outdated.map(|entry| Entry::Topic(entry.with_max_message_bytes(limit))));
-        let mut plan = ConfigPlan::new(original, &local, round.mirror.definition.follows_log_start);
+        let mut plan = ConfigPlan::new(original, &local, log_start_rule.follows(&topic));
+        let replicas = round.local.topics.get(&topic).map_or(0, |listed| listed.replicas);
+        plan.changes
+            .extend(plan_protection(round, &topic, original, Some(&local), replicas).changes);
+        round
+            .outcome
+            .retentions
+            .insert(topic.clone(), original.retention(&plan));
         // A leader that lags by more than the old value needs it to detect that tombstones may already have expired.
         if matches!(round.role, Role::LeaseHolder(_))
             && let Some(limit_ms) = local.outdated_tombstone_retention_ms(original)
@@ -57,6 +66,9 @@ pub(super) async fn sync(round: &mut Round<'_>, source: &Client, topics: &[Strin
             changes.push((topic, plan.changes));
         }
     }
+    if round.is_dry_run {
+        return Ok(());
+    }
     if reports.is_some() {
         round.reload_state().await?;
         changes.retain(|(topic, _)| round.follows(topic));
@@ -69,6 +81,32 @@ pub(super) async fn sync(round: &mut Round<'_>, source: &Client, topics: &[Strin
             .map_err(|error| local_error("save max.message.bytes", &error))?;
     }
     Ok(())
+}
+
+/// Plans the settings that protect the data of a copy with `replicas` replicas, and reports those that it cannot have.
+pub(super) fn plan_protection(
+    round: &mut Round<'_>,
+    topic: &str,
+    original: &TopicConfigs,
+    local: Option<&TopicConfigs>,
+    replicas: usize,
+) -> ProtectionPlan {
+    let source_replicas = round.source.topics.get(topic).map_or(0, |listed| listed.replicas);
+    let mut plan = ProtectionPlan::new(original, local, (replicas < source_replicas).then_some(replicas));
+    if replicas < source_replicas && round.mirror.definition.replication_factor.is_none() {
+        plan.missing.push(format!(
+"the replication factor is {replicas} here and {source_replicas} at the source; add replicas, or accept it with \
+             update --replication-factor"));
+    }
+    let finding = |message: &str| SyncFindingKind::Setting.finding(message).with_topic(topic);
+    for message in &plan.missing {
+        round.add_difference(Check::Settings, finding(message));
+    }
+    for setting in original.invalid_settings() {
+        let message = format!("the source's {setting} is not valid in Kafka, so this cluster's default applies");
+        round.add_difference(Check::Settings, finding(&message));
+    }
+    plan
 }
 
 /// Describes topics at the source, or in this cluster if `source` is `None`. An unreadable topic is reported and omitted.

@@ -1,12 +1,13 @@
 //! Reads the offsets of many groups from one coordinator, and finds groups in this cluster.
 //!
-//! An error for any partition fails its group, because a partial result could hide a commit.
+//! An error for any partition fails its group, because a partial result could hide a commit. The exception is a pending
+//! transactional commit for a topic that the caller has not selected.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_client::{BrokerSender, ClientError, list_coordinator_groups};
+use klamm_client::{BrokerSender, ClientError};
 use klamm_lifecycle::no_error;
-use klamm_mirror::sync::{GroupKey, GroupOffset, GroupOffsets, LocalGroup};
+use klamm_mirror::sync::{GroupKey, GroupOffset, GroupOffsets};
 use klamm_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use klamm_protocol::messages::list_groups_response::ListedGroup;
 use klamm_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
@@ -21,7 +22,7 @@ pub(super) type FetchedOffsets = BTreeMap<GroupKey, Result<GroupOffsets, ClientE
 pub(super) struct LocatedGroup {
     pub(super) key: GroupKey,
     pub(super) coordinator: i32,
-    pub(super) local: LocalGroup,
+    pub(super) offsets: GroupOffsets,
 }
 
 /// Reads groups in this cluster, ordered by their coordinator. An unreadable group is reported and omitted.
@@ -37,28 +38,17 @@ pub(super) async fn read_local(round: &mut Round<'_>, groups: &[GroupKey]) -> Sy
                 continue;
             }
         }
-        let listed = list_coordinator_groups(cluster, coordinator).await;
-        let Some(listed) = round.report(listed.map_err(failure)) else {
-            continue;
-        };
-        let listed: BTreeMap<&str, &ListedGroup> =
-            listed.iter().map(|group| (group.group_id.as_str(), group)).collect();
-        let fetched = fetch_offsets(cluster, coordinator, &groups, false).await;
+
+        let fetched = fetch_offsets(cluster, coordinator, &groups, &BTreeSet::new()).await;
         for (key, offsets) in round.report(fetched.map_err(failure)).into_iter().flatten() {
             let id = key.id.as_str();
             let offsets =
                 offsets.map_err(|error| local_error(format!("read the offsets of group {id}"), &error).with_group(id));
             let Some(offsets) = round.report(offsets) else { continue };
-            let listed = listed.get(id);
-            let local = LocalGroup {
-                has_members: listed.is_some_and(|group| has_members(group)),
-                has_had_members: !key.is_share && listed.is_some_and(|group| !group.protocol_type.is_empty()),
-                offsets,
-            };
             located.push(LocatedGroup {
                 key,
                 coordinator,
-                local,
+                offsets,
             });
         }
     }
@@ -99,19 +89,19 @@ pub(super) fn key_of(group: &ListedGroup) -> GroupKey {
     }
 }
 
-/// Returns whether a group is known to have members. Kafka lists the state from version 2.6 on.
-pub(super) fn has_members(group: &ListedGroup) -> bool {
-    !["", "Empty", "Dead"]
+/// Returns whether a group may have members. Kafka lists the state from version 2.6 on.
+pub(super) fn may_have_members(group: &ListedGroup) -> bool {
+    !["Empty", "Dead"]
         .iter()
         .any(|state| group.group_state.eq_ignore_ascii_case(state))
 }
 
-/// Returns a result for each of `groups`. With `requires_stable`, a pending transactional commit is an error from Kafka 3.0 on.
+/// Returns a result for each of `groups`. A pending transactional commit in `stable_topics` is an error from Kafka 3.0 on.
 pub(super) async fn fetch_offsets<B: BrokerSender>(
     brokers: &B,
     coordinator: i32,
     groups: &[GroupKey],
-    requires_stable: bool,
+    stable_topics: &BTreeSet<String>,
 ) -> Result<FetchedOffsets, ClientError> {
     let mut fetched = FetchedOffsets::new();
     for is_share in [false, true] {
@@ -122,9 +112,15 @@ pub(super) async fn fetch_offsets<B: BrokerSender>(
             .collect();
         for ids in ids.chunks(GROUPS_PER_REQUEST_MAX) {
             let mut results = if is_share {
-                Box::pin(fetch_start_offsets(brokers, coordinator, ids)).await?
+                Box::pin(fetch_start_offsets(
+                    brokers,
+                    coordinator,
+                    ids,
+                    !stable_topics.is_empty(),
+                ))
+                .await?
             } else {
-                match Box::pin(fetch_batched(brokers, coordinator, ids, requires_stable)).await {
+                match Box::pin(fetch_batched(brokers, coordinator, ids, stable_topics)).await {
                     Err(ClientError::Encode { .. }) => Box::pin(fetch_separately(brokers, coordinator, ids)).await?,
                     result => result?,
                 }
@@ -148,7 +144,7 @@ async fn fetch_batched<B: BrokerSender>(
     brokers: &B,
     coordinator: i32,
     ids: &[String],
-    require_stable: bool,
+    stable_topics: &BTreeSet<String>,
 ) -> GroupResults {
     let groups = ids
         .iter()
@@ -160,7 +156,7 @@ async fn fetch_batched<B: BrokerSender>(
         .collect();
     let request = OffsetFetchRequest {
         groups,
-        require_stable,
+        require_stable: !stable_topics.is_empty(),
         ..Default::default()
     };
     let mut results = BTreeMap::new();
@@ -172,6 +168,9 @@ async fn fetch_batched<B: BrokerSender>(
         let mut result = GroupResult::new(group.error_code);
         for topic in group.topics {
             for partition in topic.partitions {
+                if partition.error_code == ErrorCode::UNSTABLE_OFFSET_COMMIT.0 && !stable_topics.contains(&topic.name) {
+                    continue;
+                }
                 let offset = to_offset(
                     partition.committed_offset,
                     partition.committed_leader_epoch,
@@ -213,7 +212,12 @@ async fn fetch_separately<B: BrokerSender>(brokers: &B, coordinator: i32, ids: &
     Ok(results)
 }
 
-async fn fetch_start_offsets<B: BrokerSender>(brokers: &B, coordinator: i32, ids: &[String]) -> GroupResults {
+async fn fetch_start_offsets<B: BrokerSender>(
+    brokers: &B,
+    coordinator: i32,
+    ids: &[String],
+    includes_lag: bool,
+) -> GroupResults {
     let groups = ids
         .iter()
         .map(|id| DescribeShareGroupOffsetsRequestGroup {
@@ -241,7 +245,11 @@ async fn fetch_start_offsets<B: BrokerSender>(brokers: &B, coordinator: i32, ids
         let mut result = GroupResult::new(group.error_code);
         for topic in group.topics {
             for partition in topic.partitions {
-                let offset = to_offset(partition.start_offset, -1, None);
+                let offset = GroupOffset {
+                    offset: partition.start_offset,
+                    share_lag: (includes_lag && partition.lag >= 0).then_some(partition.lag),
+                    ..GroupOffset::default()
+                };
                 result.add(
                     &topic.topic_name,
                     partition.partition_index,
@@ -291,6 +299,7 @@ fn to_offset(offset: i64, leader_epoch: i32, metadata: Option<String>) -> GroupO
         offset,
         metadata: metadata.unwrap_or_default(),
         has_leader_epoch: leader_epoch >= 0,
+        share_lag: None,
     }
 }
 

@@ -4,6 +4,7 @@
 //! ([`MirrorSync`]). A round derives its work from the two clusters, so it can be cancelled at any point and can overlap with
 //! another one. A failed topic or group becomes a finding and stops no other.
 
+mod access;
 mod acls;
 mod command;
 mod commit;
@@ -13,12 +14,13 @@ mod leaders;
 mod lease;
 mod metrics;
 mod offsets;
+mod positions;
 mod round;
 mod service;
 mod source_groups;
 mod topics;
 mod upkeep;
 
-pub use command::MirrorSync;
+pub use command::{MirrorSync, PromotionStep};
 pub use commit::CommitFence;
 pub use service::{SyncParts, SyncReports, run_service};

@@ -1,19 +1,20 @@
-//! Commits the source's group offsets in this cluster, except for groups that have moved here.
+//! Commits the source's group offsets in this cluster, except in the partitions whose consumers have moved here.
 //!
 //! A commit is recorded in the ledger first, follows a last read of its group, and is never retried. The coordinator rejects
-//! it if a member has joined since, or if a cutover has advanced.
+//! it if a member subscribes to its topic, or if a cutover has advanced.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_client::{Client, ClientError, IsolationLevel, LATEST_TIMESTAMP, list_at_leader, list_coordinator_groups};
 use klamm_mirror::History;
+use klamm_mirror::status::Check;
 use klamm_mirror::sync::{GroupKey, GroupOffsets, OffsetLedger, SyncFindingKind};
 use klamm_types::{ErrorCode, TopicPartition};
 
 use super::commit::{self, FENCED, OFFSETS_PER_REQUEST_MAX};
 use super::groups::{self, GROUPS_PER_REQUEST_MAX, LocatedGroup};
 use super::round::{Role, Round, SyncResult, invalid, local_error, omitted};
-use super::source_groups::{self, SourceGroups};
+use super::{positions, source_groups};
 use crate::store::HistoryReader;
 
 /// The state of the offset sync between rounds.
@@ -23,7 +24,6 @@ pub(super) struct OffsetSync {
     deleted: BTreeSet<GroupKey>,
     /// Whether the next round also commits the unchanged offsets, so that they do not expire.
     pub(super) is_renewal_due: bool,
-    is_dry_run: bool,
 }
 
 struct GroupUpdate {
@@ -32,14 +32,6 @@ struct GroupUpdate {
 }
 
 impl OffsetSync {
-    /// Creates a sync that reports its findings about the groups, and changes nothing.
-    pub(super) fn dry_run() -> Self {
-        Self {
-            is_dry_run: true,
-            ..Self::default()
-        }
-    }
-
     /// Syncs the offsets. Without a source it only renews them, because they are needed most after the source is lost.
     pub(super) async fn sync(
         &mut self,
@@ -47,8 +39,13 @@ impl OffsetSync {
         source: Option<&Client>,
         history: &mut HistoryReader,
     ) -> SyncResult {
-        let synced: BTreeSet<GroupKey> = load_ledger(round, history).await?.groups().cloned().collect();
-        let originals = self.read_source(round, source, &synced).await;
+        let mut synced: BTreeSet<GroupKey> = load_ledger(round, history).await?.groups().cloned().collect();
+        // Only an update can have excluded a group that was synced.
+        if round.mirror.revision > 0 {
+            let matcher = round.mirror.definition.groups.compile().map_err(invalid)?;
+            synced.retain(|group| matcher.matches(&group.id) != Ok(false));
+        }
+        let mut originals = self.read_source(round, source, &synced).await;
         let mut keys: BTreeSet<GroupKey> = originals.keys().cloned().collect();
         if self.is_renewal_due {
             keys.extend(synced);
@@ -61,23 +58,24 @@ impl OffsetSync {
         let ledger = load_ledger(round, history).await?;
         let mut records = Vec::new();
         let mut updates = Vec::new();
-        for group in located {
-            let id = &group.key.id;
+        for mut group in located {
             if self.deleted.contains(&group.key) {
-                if group.local.offsets.is_empty() {
+                if group.offsets.is_empty() {
                     records.extend(ledger.record_removal(&group.key));
                 }
-            } else if ledger.has_moved(&group.key, &group.local, |topic| round.entry(topic).is_some()) {
-                let original = originals.get(&group.key);
-                let may_be_stale = original.is_some_and(|source| ledger.may_be_stale(&group.key, &group.local, source));
-                report_unsynced(round, id, may_be_stale);
-            } else {
-                let mut commits = originals.get(&group.key).cloned().unwrap_or_default();
-                remove_unchanged(&mut commits, &group.local.offsets);
-                updates.push(GroupUpdate { group, commits });
+                continue;
             }
+            let mut commits = originals.remove(&group.key).unwrap_or_default();
+            positions::exclude_moved(round, &ledger, &mut group, &mut commits);
+            positions::report_deleted(round, &group, &commits);
+            if group.key.is_share && matches!(round.role, Role::Command(_)) {
+                let ends = Box::pin(read_high_watermarks(round, &commits.keys().cloned().collect())).await;
+                positions::apply_share_lag(round, &group.key, &mut commits, &ends);
+            }
+            remove_unchanged(&mut commits, &group.offsets);
+            updates.push(GroupUpdate { group, commits });
         }
-        if self.is_dry_run {
+        if round.is_dry_run {
             return Ok(());
         }
         clamp(round, history.history(), &mut updates).await;
@@ -86,9 +84,9 @@ impl OffsetSync {
             Role::Command(_) => "command".to_owned(),
         };
         for GroupUpdate { group, commits } in &mut updates {
-            records.extend(ledger.record_commits(&writer, &group.key, &group.local.offsets, commits));
+            records.extend(ledger.record_commits(&writer, &group.key, &group.offsets, commits));
             if self.is_renewal_due && !group.key.is_share {
-                for (partition, offset) in &group.local.offsets {
+                for (partition, offset) in &group.offsets {
                     commits.entry(partition.clone()).or_insert_with(|| offset.clone());
                 }
             }
@@ -111,35 +109,32 @@ impl OffsetSync {
         };
         let result = Box::pin(source_groups::read(round, source, synced - &self.deleted)).await;
         let groups = round.report(result).unwrap_or_default();
-        if matches!(round.role, Role::Command(_)) {
-            report_active(round, &groups);
+        let is_command = matches!(round.role, Role::Command(_));
+        if is_command {
+            positions::report_active(round, source, &groups).await;
+            for (partition, committed) in groups.offsets.values().flatten() {
+                let lowest = round
+                    .outcome
+                    .lowest_offsets
+                    .entry(partition.clone())
+                    .or_insert(i64::MAX);
+                *lowest = committed.offset.min(*lowest);
+            }
+        } else {
+            let is_deleted = |group: &&GroupKey| {
+                groups
+                    .offsets
+                    .get(group)
+                    .map_or(self.deleted.contains(group), BTreeMap::is_empty)
+            };
+            self.deleted = synced.iter().filter(is_deleted).cloned().collect();
         }
         let mut offsets = groups.offsets;
-        let is_deleted = |group: &&GroupKey| {
-            offsets
-                .get(group)
-                .map_or(self.deleted.contains(group), BTreeMap::is_empty)
-        };
-        self.deleted = synced.iter().filter(is_deleted).cloned().collect();
-        offsets.retain(|_, offsets| {
+        offsets.retain(|group, offsets| {
             offsets.retain(|partition, _| topics.contains(partition.topic.as_str()));
-            !offsets.is_empty()
+            !offsets.is_empty() || (is_command && synced.contains(group))
         });
         offsets
-    }
-}
-
-/// Names the source's groups whose members may be reading the followed topics. A group without offsets may read any topic.
-fn report_active(round: &mut Round<'_>, groups: &SourceGroups) {
-    for group in &groups.active {
-        let offsets = groups.offsets.get(group).filter(|offsets| !offsets.is_empty());
-        if offsets.is_none_or(|offsets| offsets.keys().any(|partition| round.follows(&partition.topic))) {
-            add_note(
-                round,
-                &group.id,
-                "still has members at the source, whose later commits are not copied",
-            );
-        }
     }
 }
 
@@ -161,10 +156,9 @@ pub(super) async fn adopt(round: &mut Round<'_>, topics: &BTreeSet<String>, hist
     let mut records = Vec::new();
     for mut group in groups::read_local(round, &keys).await? {
         group
-            .local
             .offsets
             .retain(|partition, _| topics.contains(partition.topic.as_str()));
-        records.extend(ledger.record_adoption(&group.key, &group.local.offsets));
+        records.extend(ledger.record_adoption(&group.key, &group.offsets));
     }
     round.append_history(&records).await
 }
@@ -193,7 +187,7 @@ async fn clamp(round: &mut Round<'_>, history: &History, updates: &mut [GroupUpd
             .iter()
             .filter_map(|(partition, offset)| Some((partition.clone(), offset.clamped(*ends.get(partition)?))));
         *commits = clamped.collect();
-        remove_unchanged(commits, &group.local.offsets);
+        remove_unchanged(commits, &group.offsets);
     }
 }
 
@@ -264,17 +258,16 @@ async fn commit_all(round: &mut Round<'_>, updates: &[GroupUpdate]) -> SyncResul
     Ok(())
 }
 
-/// Commits one group's offsets, unless the group or the state of their topics has changed since the update was planned.
+/// Commits one group's offsets, except those that have changed, or whose topic's state has, since the update was planned.
 async fn commit_group(round: &mut Round<'_>, GroupUpdate { group, commits }: &GroupUpdate) -> Result<(), ClientError> {
-    let cluster = round.store.cluster();
-    let mut fetched =
-        groups::fetch_offsets(cluster, group.coordinator, std::slice::from_ref(&group.key), false).await?;
-    if fetched.remove(&group.key).ok_or_else(omitted)?? != group.local.offsets {
-        round.has_changes = true;
-        return Ok(());
-    }
-    for commits in Vec::from_iter(commits).chunks(OFFSETS_PER_REQUEST_MAX) {
-        let mut commits = commits.to_vec();
+    let keys = std::slice::from_ref(&group.key);
+    let mut fetched = groups::fetch_offsets(round.store.cluster(), group.coordinator, keys, &BTreeSet::new()).await?;
+    let current = fetched.remove(&group.key).ok_or_else(omitted)??;
+    let mut unchanged = Vec::from_iter(commits);
+    unchanged.retain(|(partition, _)| current.get(partition) == group.offsets.get(partition));
+    round.has_changes |= unchanged.len() < commits.len();
+    let mut requests = Vec::from_iter(unchanged.chunks(OFFSETS_PER_REQUEST_MAX).map(<[_]>::to_vec));
+    while let Some(mut commits) = requests.pop() {
         if let Role::LeaseHolder(lease) = round.role {
             let Some(state) = lease.state_if_held() else { break };
             round.state = state;
@@ -285,13 +278,22 @@ async fn commit_group(round: &mut Round<'_>, GroupUpdate { group, commits }: &Gr
                     .entry(&partition.topic)
                     .is_some_and(|entry| entry.state.is_active())
         });
-        if commits.is_empty() {
+        let Some(topic) = commits.first().map(|(partition, _)| &partition.topic) else {
             continue;
-        }
+        };
         let result = commit::send(round, group, &commits).await;
         match result.as_ref().err().and_then(ClientError::code) {
-            // A member has joined, so the next round finds that the group has moved.
-            Some(ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::NON_EMPTY_GROUP) => break,
+            Some(ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::NON_EMPTY_GROUP) => {
+                if commits.iter().all(|(partition, _)| partition.topic == *topic) {
+                    let predicate = "is not synced, because it has members in this cluster; stop them";
+                    round.add_difference(Check::GroupOffsets, positions::describe(&group.key, topic, predicate));
+                } else {
+                    // The members may subscribe to only some of the topics.
+                    requests.extend(commits.chunk_by(|a, b| a.0.topic == b.0.topic).map(<[_]>::to_vec));
+                }
+            }
+            // A concurrent sync has altered the share group, so the next round compares it again.
+            Some(ErrorCode::FENCED_STATE_EPOCH) => round.has_changes = true,
             Some(FENCED) => {
                 let id = &group.key.id;
                 let message = format!("cannot commit the offsets of group {id} while the state of its topics changes");
@@ -301,10 +303,12 @@ async fn commit_group(round: &mut Round<'_>, GroupUpdate { group, commits }: &Gr
                     .push(SyncFindingKind::Broker.finding(message).with_group(id));
                 break;
             }
-            _ => result?,
+            _ => {
+                result?;
+                round.has_changes = true;
+            }
         }
     }
-    round.has_changes = true;
     Ok(())
 }
 
@@ -314,31 +318,4 @@ fn remove_unchanged(commits: &mut GroupOffsets, current: &GroupOffsets) {
             .get(partition)
             .is_none_or(|offset| !offset.is_same_position(commit))
     });
-}
-
-fn report_unsynced(round: &mut Round<'_>, group: &str, may_be_stale: bool) {
-    if may_be_stale {
-        let message = format!(
-            "group {group} lags behind the source and is not synced, because __klamm_mirror has no record of its offsets \
-             here; delete the group here to sync it, or at the source to keep these offsets"
-        );
-        round
-            .outcome
-            .problems
-            .push(SyncFindingKind::Offsets.finding(message).with_group(group));
-    } else {
-        add_note(
-            round,
-            group,
-            "is not synced, because it has been used in this cluster; deleting it here resumes its sync",
-        );
-    }
-}
-
-fn add_note(round: &mut Round<'_>, group: &str, predicate: &str) {
-    round.outcome.notes.push(
-        SyncFindingKind::Offsets
-            .finding(format!("group {group} {predicate}"))
-            .with_group(group),
-    );
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use klamm_client::{Client, ClientError, LeaderCheck, requests};
 use klamm_lifecycle::{Cluster, no_error};
+use klamm_mirror::status::Check;
 use klamm_mirror::sync::{SyncFinding, SyncFindingKind, SyncOutcome};
 use klamm_mirror::{HISTORY_TOPIC, History, Mirror, Record, StoredState, TopicEntry, TopicState};
 use klamm_protocol::Request;
@@ -26,6 +27,8 @@ pub(super) struct Round<'a> {
     pub(super) outcome: SyncOutcome,
     /// Whether topics or offsets have changed during the round, so that a command must check the result in another round.
     pub(super) has_changes: bool,
+    /// Whether the sync of configs, offsets and ACLs only reports its findings.
+    pub(super) is_dry_run: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -64,6 +67,7 @@ impl<'a> Round<'a> {
             source: Listing::default(),
             outcome: SyncOutcome::default(),
             has_changes: false,
+            is_dry_run: false,
         }
     }
 
@@ -141,6 +145,14 @@ impl<'a> Round<'a> {
             .append(records)
             .await
             .map_err(|error| local_error("record the synced metadata", &error))
+    }
+
+    /// Reports a difference that the sync cannot repair. It leaves a promotion unproven, and is a note in the mirror's status.
+    pub(super) fn add_difference(&mut self, check: Check, finding: SyncFinding) {
+        match self.role {
+            Role::Command(_) => self.outcome.differences.push((check, finding)),
+            Role::LeaseHolder(_) => self.outcome.notes.push(finding),
+        }
     }
 
     /// Adds an error to the round's problems.

@@ -23,7 +23,7 @@ use super::offsets::OffsetSync;
 use super::round::{Role, Round, SyncResult};
 use super::upkeep::Upkeep;
 use super::{acls, configs, topics};
-use crate::source::Source;
+use crate::source::{Source, TokenCache};
 use crate::store::{HistoryReader, Store};
 
 /// The dependencies of the metadata sync.
@@ -52,6 +52,7 @@ struct Service {
 #[derive(Default)]
 struct MirrorLoop {
     source: Option<Source>,
+    tokens: TokenCache,
     history: HistoryReader,
     offsets: OffsetSync,
     kafka_leaders: KafkaLeaderCheck,
@@ -266,7 +267,7 @@ impl MirrorLoop {
             ];
             self.has_added_topics = round.has_changes;
             if round.mirror.definition.syncs_acls {
-                results.push(Box::pin(acls::sync(round, source, &mut self.history)).await);
+                results.push(Box::pin(acls::sync(round, source, &mut self.history)).await.map(drop));
             }
             round
                 .outcome
@@ -291,8 +292,14 @@ impl MirrorLoop {
                 let definition = &round.mirror.definition;
                 let directory = config.get(keys::KLAMM_MIRROR_SOURCES_DIR);
                 let io = &round.store.cluster().io;
-                let opened =
-                    Source::open(io, &definition.source, &directory, Some(&definition.source_cluster_id)).await;
+                let opened = Source::open(
+                    io,
+                    &definition.source,
+                    &directory,
+                    &self.tokens,
+                    Some(&definition.source_cluster_id),
+                )
+                .await;
                 opened.map_err(|error| SyncFindingKind::Source.finding(format!("cannot sync metadata: {error}")))?
             }
         };

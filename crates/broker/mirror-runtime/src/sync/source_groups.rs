@@ -10,14 +10,14 @@ use klamm_client::{Client, ClientError, CoordinatorKey, list_coordinator_groups}
 use klamm_mirror::Matcher;
 use klamm_mirror::sync::{GroupKey, GroupOffsets, SyncFinding, SyncFindingKind};
 
-use super::groups::{fetch_offsets, has_members, key_of};
+use super::groups::{fetch_offsets, key_of, may_have_members};
 use super::round::{PROBE_NAME, Role, Round, SyncResult, invalid, is_denied, source_error};
 
 #[derive(Default)]
 pub(super) struct SourceGroups {
     /// The offsets of the readable groups.
     pub(super) offsets: BTreeMap<GroupKey, GroupOffsets>,
-    /// The groups that are known to have members.
+    /// The groups that may have members.
     pub(super) active: BTreeSet<GroupKey>,
 }
 
@@ -49,10 +49,13 @@ pub(super) async fn read(
             }
         }
     }
-    let requires_stable = matches!(round.role, Role::Command(topics) if !topics.is_empty());
+    let stable_topics = match round.role {
+        Role::Command(topics) => topics,
+        Role::LeaseHolder(_) => &BTreeSet::new(),
+    };
     let mut requests = Vec::new();
     for (coordinator, keys) in &by_coordinator {
-        requests.push(fetch_offsets(source, *coordinator, keys, requires_stable));
+        requests.push(fetch_offsets(source, *coordinator, keys, stable_topics));
     }
     for (fetched, broker) in join_all(requests).await.into_iter().zip(by_coordinator.keys()) {
         for (group, offsets) in round
@@ -102,7 +105,7 @@ async fn list(
                 .matches(&group.group_id)
                 .map_err(|message| invalid(message).with_group(&group.group_id));
             if round.report(is_match) == Some(true) {
-                active.extend(has_members(&group).then(|| key_of(&group)));
+                active.extend(may_have_members(&group).then(|| key_of(&group)));
                 by_coordinator.entry(broker).or_default().push(key_of(&group));
             }
         }
@@ -170,7 +173,7 @@ async fn may_hide_groups(source: &Client, broker: i32) -> SyncResult<bool> {
         is_share: false,
         id: PROBE_NAME.to_owned(),
     }];
-    let fetched = fetch_offsets(source, broker, &probe, false)
+    let fetched = fetch_offsets(source, broker, &probe, &BTreeSet::new())
         .await
         .map_err(|error| broker_error(broker, &error))?;
     Ok(fetched.values().any(|result| result.as_ref().is_err_and(is_denied)))

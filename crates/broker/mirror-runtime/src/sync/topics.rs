@@ -47,7 +47,11 @@ pub(super) fn select_new(round: &mut Round<'_>) -> SyncResult<Vec<String>> {
 /// Validates the creation of `topics` without changing anything.
 pub(super) async fn validate(round: &mut Round<'_>, source: &Client, topics: &[String]) -> SyncResult {
     let originals = configs::describe(round, Some(source), topics).await?;
-    let plan = plan(round, originals).await?;
+    let plan = plan(round, originals.clone()).await?;
+    for topic in &plan.creations {
+        let replicas = usize::try_from(topic.replication_factor).unwrap_or(1);
+        configs::plan_protection(round, &topic.name, &originals[&topic.name], None, replicas);
+    }
     round
         .outcome
         .topics
@@ -71,7 +75,7 @@ pub(super) async fn add_topics(round: &mut Round<'_>, source: &Client, history: 
     if round
         .state
         .mirror(round.mirror.id)
-        .is_none_or(|mirror| mirror.is_closed)
+        .is_none_or(|mirror| mirror.is_closed || mirror.definition.topics != round.mirror.definition.topics)
     {
         return Ok(());
     }
@@ -174,8 +178,8 @@ async fn plan(round: &mut Round<'_>, mut originals: BTreeMap<String, TopicConfig
                 .push(SyncFindingKind::TopicExists.finding(message).with_topic(name));
         } else {
             let message = format!(
-                "topic {name} already exists in this cluster and is not part of this mirror; exclude it, or, if no \
-                 client or other mirror uses it here, {DELETION_REMEDY}"
+                "topic {name} already exists in this cluster and is not part of this mirror; exclude it with update \
+                 --exclude-topics, or, if no client or other mirror uses it here, {DELETION_REMEDY}"
             );
             round
                 .outcome

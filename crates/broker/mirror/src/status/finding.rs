@@ -69,7 +69,10 @@ impl From<&Gap> for Finding {
         };
         Self::new(
             FindingKind::Gap,
-            format!("{}; {remedy}. A promotion needs --accept-gaps", describe_gap(gap)),
+            format!(
+                "{}; {remedy}, and then run update --acknowledge-gaps",
+                describe_gap(gap)
+            ),
         )
     }
 }
@@ -79,6 +82,7 @@ impl From<&Failure> for Finding {
         let failover = "run failover with --topics to make it writable";
         let remedy = match failure.kind {
             FailureKind::SourceDeleted => format!("{failover}, or {DELETION_REMEDY}"),
+            FailureKind::SourceCompacted => "run resume, and then verify".to_owned(),
             FailureKind::InvalidBatch | FailureKind::Other => "fix the cause, and run resume".to_owned(),
             _ => format!("{failover}, or {RECOPY_REMEDY}"),
         };
@@ -99,7 +103,7 @@ impl fmt::Display for Finding {
     }
 }
 
-pub(super) fn describe_gap(gap: &Gap) -> String {
+pub fn describe_gap(gap: &Gap) -> String {
     let start = gap.start_offset;
     if start < gap.end_offset {
         format!(
@@ -107,7 +111,7 @@ pub(super) fn describe_gap(gap: &Gap) -> String {
             gap.end_offset - 1
         )
     } else {
-        format!("the copy could not be compared with the source at offset {start}")
+        format!("the source may have compacted or replaced records near offset {start} before they were copied")
     }
 }
 

@@ -41,7 +41,7 @@ impl ListedOffsets {
             Err(finding) => finding.message.as_str(),
             Ok(report) if report.progress.is_none() => NO_HISTORY,
             Ok(report) if report.gaps.iter().any(|gap| gap.start_offset == gap.end_offset) => {
-                "its continuity is unproven. A promotion needs --accept-gaps"
+                "its continuity is unproven"
             }
             Ok(_) => return None,
         };
@@ -71,7 +71,12 @@ impl ListedOffsets {
             end_offset: self.source_start,
             at_ms: 0,
         });
-        let message = format!("{gap}; resume the mirror before the gap grows. A promotion needs --accept-gaps");
+        let remedy = if report.state == PartitionState::Paused {
+            "; resume the mirror before the gap grows"
+        } else {
+            ""
+        };
+        let message = format!("{gap}{remedy}");
         Some(Finding::new(FindingKind::Gap, message))
     }
 

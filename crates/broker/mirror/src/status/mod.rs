@@ -3,6 +3,7 @@
 //! Only the report of a partition's current leader, in its current epoch and for the stored state, counts. Without it, or
 //! without recent contact with the source, the lag is unknown, and so is every total that includes it.
 
+mod checklist;
 mod finding;
 mod losses;
 mod partition;
@@ -17,7 +18,8 @@ use self::finding::HOLES;
 use self::partition::ReportIndex;
 use crate::{BrokerReport, Cutover, Mirror, SyncProblem, TopicEntry, TopicState};
 
-pub use finding::{DELETION_REMEDY, Finding, FindingKind, RECOPY_REMEDY};
+pub use checklist::{Check, Checklist};
+pub use finding::{DELETION_REMEDY, Finding, FindingKind, RECOPY_REMEDY, describe_gap};
 pub use losses::{ListedOffsets, find_losses};
 pub use partition::{Leader, PartitionStatus, SourceEnd};
 
@@ -195,7 +197,12 @@ impl TopicStatus {
         };
         let mut problems = self.check_partitions(PartitionStatus::problems);
         if let Some(command) = command {
-            let message = format!("{command} has not finished; repeat it if it is no longer running");
+            let alternative = if self.entry.state.is_promoting() {
+                ", or run promote --cancel"
+            } else {
+                ""
+            };
+            let message = format!("{command} has not finished; repeat it if it is no longer running{alternative}");
             problems.push(Finding::new(FindingKind::State, message).for_topic(&self.entry.name));
         }
         problems

@@ -30,6 +30,7 @@ pub struct Leader {
 pub struct SourceEnd {
     pub high_watermark: i64,
     pub last_stable_offset: i64,
+    pub log_end_offset: i64,
 }
 
 pub(super) struct ReportIndex<'a> {
@@ -105,7 +106,7 @@ impl PartitionStatus {
             unknown(report, "the leader has not validated its log against the source yet")
         } else if report.state == PartitionState::Stopped && report.high_watermark < end {
             let message = format!(
-                "{}, because it was written during the promotion. Run failover to accept the loss, or {RECOPY_REMEDY}",
+                "{}, because it was written during the promotion. Stop its producers, and promote again",
                 ends()
             );
             Finding::new(FindingKind::SourceWritten, message)
@@ -120,6 +121,13 @@ impl PartitionStatus {
                 .as_deref()
                 .unwrap_or("stop the source's producers, and wait for the mirror");
             Finding::new(FindingKind::Lag, format!("{}; {remedy}", ends()))
+        } else if source.log_end_offset > end {
+            let message = format!(
+                "the source has not replicated offsets {end} to {}, so the mirror cannot read them; stop its producers, \
+                 and restore its in-sync replicas to min.insync.replicas",
+                source.log_end_offset - 1
+            );
+            Finding::new(FindingKind::Lag, message)
         } else if report.open_transactions > 0 && report.has_holes && source.last_stable_offset == end {
             describe_missed_marker(FindingKind::Difference)
         } else if report.open_transactions > 0 || source.last_stable_offset < end {
@@ -157,6 +165,7 @@ impl PartitionStatus {
             report
                 .gaps
                 .iter()
+                .chain(&report.acknowledged_gaps)
                 .map(|gap| Finding::new(FindingKind::Gap, describe_gap(gap))),
         );
         losses.extend(report.has_holes.then(|| Finding::new(FindingKind::NotCompared, HOLES)));

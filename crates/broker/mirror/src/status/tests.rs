@@ -95,6 +95,7 @@ fn a_promotion_needs_equal_ends_and_no_open_transaction() {
         });
         let finding = status.topics[0].partitions[0].check_complete(SourceEnd {
             high_watermark,
+            log_end_offset: high_watermark,
             last_stable_offset,
         });
         assert_eq!(finding.map(|finding| finding.kind), expected);
@@ -118,6 +119,7 @@ fn a_transaction_that_is_open_only_in_a_copy_with_holes_is_a_difference() {
     for (last_stable_offset, expected) in [(9, FindingKind::OpenTransaction), (10, FindingKind::Difference)] {
         let finding = status.topics[0].partitions[0].check_complete(SourceEnd {
             high_watermark: 10,
+            log_end_offset: 10,
             last_stable_offset,
         });
         assert_eq!(finding.map(|finding| finding.kind), Some(expected));

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_authorizer::{Acl, Operation, PatternType, PermissionType, ResourceType, WILDCARD};
 
+use super::revocations::{applies_to_writers, overrides_grant};
 use crate::{HISTORY_TOPIC, History, Matcher, MirrorId, Record, RecordKey, SyncedKind};
 
 /// The resources of a mirror.
@@ -14,8 +15,8 @@ pub struct AclScope<'a> {
     /// The topics that follow the source.
     pub topics: BTreeSet<&'a str>,
     pub groups: &'a Matcher,
-    /// Whether applications may already run here. Deleting their ACLs at the source must then not lock them out.
-    pub has_stopped_topics: bool,
+    /// The topics whose applications may already run here. Changing their ACLs at the source must not lock them out.
+    pub moved_topics: BTreeSet<&'a str>,
 }
 
 /// The changes in the order of their execution. Each step requires the success of the previous ones.
@@ -25,8 +26,8 @@ pub struct AclPlan {
     pub created_denies: Vec<Acl>,
     pub created_allows: Vec<Acl>,
     pub deleted_denies: Vec<Acl>,
-    /// The number of copied ACLs that the source has deleted, and that stay because of a stopped topic.
-    pub retained_count: usize,
+    /// The deleted ACLs and new denials of the source that are not applied, because of a moved topic.
+    pub withheld: Vec<Acl>,
 }
 
 impl AclScope<'_> {
@@ -58,14 +59,22 @@ impl AclScope<'_> {
                     .filter_map(|end| name.get(..end))
                     .any(|prefix| allowed.contains(prefix))
             });
-            if restricts_allow || self.selects(acl)? {
+            if !restricts_allow && !self.selects(acl)? {
+                continue;
+            }
+            let locks_out = acl.operation == Operation::WRITE
+                && applies_to_writers(acl, &self.moved_topics)
+                && created.iter().any(|grant| overrides_grant(acl, grant));
+            if locks_out {
+                plan.withheld.push(acl.clone());
+            } else {
                 plan.created_denies.push(acl.clone());
             }
         }
         for acl in created.difference(source) {
             let is_for_one_topic = acl.resource_type == ResourceType::TOPIC && prefix_of(acl).is_none();
-            if self.has_stopped_topics && local.contains(acl) && !(is_for_one_topic && self.selects(acl)?) {
-                plan.retained_count += 1;
+            if !self.moved_topics.is_empty() && local.contains(acl) && !(is_for_one_topic && self.selects(acl)?) {
+                plan.withheld.push(acl.clone());
             } else if is_allow(acl) {
                 plan.deleted_allows.push(acl.clone());
             } else {
@@ -75,7 +84,8 @@ impl AclScope<'_> {
         Ok(plan)
     }
 
-    fn selects(&self, acl: &Acl) -> Result<bool, String> {
+    /// Returns whether an ACL applies to one of the topics or groups, or to a transactional ID.
+    pub fn selects(&self, acl: &Acl) -> Result<bool, String> {
         Ok(match (acl.resource_type, prefix_of(acl)) {
             (ResourceType::TOPIC, Some(prefix)) => self
                 .topics
@@ -92,13 +102,7 @@ impl AclScope<'_> {
 
 /// Returns the record to store before the mirror creates an ACL, or the tombstone to store after it has deleted one.
 pub fn acl_record(mirror: MirrorId, acl: &Acl, is_created: bool) -> Record {
-    let codes = [
-        acl.resource_type.0,
-        acl.pattern_type.0,
-        acl.operation.0,
-        acl.permission_type.0,
-    ];
-    let name = serde_json::json!([codes, acl.resource_name, acl.principal, acl.host]).to_string();
+    let name = encode_acl(acl);
     if is_created {
         Record::synced(mirror, SyncedKind::Acl, &name, &true)
     } else {
@@ -108,33 +112,43 @@ pub fn acl_record(mirror: MirrorId, acl: &Acl, is_created: bool) -> Record {
 
 /// Returns the ACLs that a mirror has created or has started to create.
 pub fn created_acls(history: &History, mirror: MirrorId) -> Result<BTreeSet<Acl>, String> {
-    let parse = |name| {
-        let ([resource_type, pattern_type, operation, permission_type], resource_name, principal, host): (
-            [i8; 4],
-            _,
-            _,
-            _,
-        ) = serde_json::from_str(name)
-            .map_err(|error| format!("{HISTORY_TOPIC} has an invalid ACL record: {error}"))?;
-        Ok(Acl {
-            resource_type: ResourceType(resource_type),
-            resource_name,
-            pattern_type: PatternType(pattern_type),
-            principal,
-            host,
-            operation: Operation(operation),
-            permission_type: PermissionType(permission_type),
-        })
-    };
-    history.synced_names(mirror, SyncedKind::Acl).map(parse).collect()
+    history.synced_names(mirror, SyncedKind::Acl).map(decode_acl).collect()
 }
 
-fn is_allow(acl: &Acl) -> bool {
+pub(super) fn encode_acl(acl: &Acl) -> String {
+    let codes = [
+        acl.resource_type.0,
+        acl.pattern_type.0,
+        acl.operation.0,
+        acl.permission_type.0,
+    ];
+    serde_json::json!([codes, acl.resource_name, acl.principal, acl.host]).to_string()
+}
+
+pub(super) fn decode_acl(name: &str) -> Result<Acl, String> {
+    let ([resource_type, pattern_type, operation, permission_type], resource_name, principal, host): (
+        [i8; 4],
+        _,
+        _,
+        _,
+    ) = serde_json::from_str(name).map_err(|error| format!("{HISTORY_TOPIC} has an invalid ACL record: {error}"))?;
+    Ok(Acl {
+        resource_type: ResourceType(resource_type),
+        resource_name,
+        pattern_type: PatternType(pattern_type),
+        principal,
+        host,
+        operation: Operation(operation),
+        permission_type: PermissionType(permission_type),
+    })
+}
+
+pub(super) fn is_allow(acl: &Acl) -> bool {
     acl.permission_type == PermissionType::ALLOW
 }
 
 /// Returns the prefix of the names to which an ACL applies, or `None` if it applies to one name.
-fn prefix_of(acl: &Acl) -> Option<&str> {
+pub(super) fn prefix_of(acl: &Acl) -> Option<&str> {
     if acl.pattern_type == PatternType::PREFIXED {
         Some(&acl.resource_name)
     } else {
@@ -188,7 +202,7 @@ mod tests {
             let scope = AclScope {
                 topics: ["orders"].into(),
                 groups: &groups,
-                has_stopped_topics,
+                moved_topics: BTreeSet::from_iter(has_stopped_topics.then_some("promoted")),
             };
             let plan = scope.plan(&acls(source), &acls(local), &created).unwrap();
             let split = |text| -> (Vec<_>, Vec<_>) { acls(text).into_iter().partition(is_allow) };

@@ -1,18 +1,20 @@
 //! Decides which topic configs follow the source.
 //!
 //! The effective values of retention, compaction and timestamp settings become overrides, because a shorter default in this
-//! cluster would delete records. Replication, tiering, flushing and vendor settings belong to one cluster and are not copied.
+//! cluster would delete records. The module `protection` has the rules for replication, flushing and tiering.
 
 use klamm_config::kafka_3::{TIMESTAMP_DIFFERENCE, upgrade_configs};
 use klamm_config::{ConfigSource, Overrides, Scope};
 use klamm_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 
+use super::protection::PROTECTION_KEYS;
+use super::vendor_values;
 use crate::TopicEntry;
 
 /// The described configs of a topic. They always include its cleanup policy and its retention.
 #[derive(Clone, Debug)]
 pub struct TopicConfigs {
-    effective: Overrides,
+    pub(super) effective: Overrides,
     pub(super) overrides: Overrides,
 }
 
@@ -24,6 +26,15 @@ pub struct ConfigPlan {
     pub withheld: Vec<String>,
 }
 
+/// The retention of a source's topic. `None` means unlimited.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Retention {
+    pub ms: Option<u64>,
+    pub bytes: Option<u64>,
+    /// Whether the copy is configured to retain more.
+    pub is_longer_here: bool,
+}
+
 impl TopicConfigs {
     /// Fails with the name of a required config that is missing or invalid.
     pub fn from_described(entries: Vec<DescribeConfigsResourceResult>) -> Result<Self, &'static str> {
@@ -31,12 +42,16 @@ impl TopicConfigs {
         let mut overrides = Overrides::new();
         for entry in entries {
             let Some(value) = entry.value else { continue };
+            let value = vendor_values::translate(&entry.name, value);
             if entry.config_source == ConfigSource::Topic.code() {
                 overrides.insert(entry.name.clone(), value.clone());
             }
             effective.insert(entry.name, value);
         }
-        effective.get(CLEANUP_POLICY).ok_or(CLEANUP_POLICY)?;
+        effective
+            .get(CLEANUP_POLICY)
+            .filter(|policy| vendor_values::is_valid(CLEANUP_POLICY, policy))
+            .ok_or(CLEANUP_POLICY)?;
         for key in RETENTION_KEYS {
             effective.get(key).and_then(|value| parse_limit(value)).ok_or(key)?;
         }
@@ -60,6 +75,34 @@ impl TopicConfigs {
 
     /// Returns the overrides for a copy of this topic.
     pub(super) fn copied_values(&self) -> Overrides {
+        let mut values = self.selected_values();
+        values.retain(|key, value| vendor_values::is_valid(key, value));
+        values
+    }
+
+    /// Returns the settings, as `key=value`, that are not copied because Kafka has no such value.
+    pub fn invalid_settings(&self) -> Vec<String> {
+        let values = self.selected_values().into_iter();
+        values
+            .filter(|(key, value)| !vendor_values::is_valid(key, value))
+            .map(|(key, value)| format!("{key}={value}"))
+            .collect()
+    }
+
+    /// Returns the retention of this source topic, whose copy follows `plan`.
+    pub fn retention(&self, plan: &ConfigPlan) -> Retention {
+        let read = |key: &str| {
+            parse_limit(self.effective.get(key)?).filter(|limit| self.has_policy("delete") && *limit < u64::MAX)
+        };
+        let [ms, bytes] = RETENTION_KEYS.map(read);
+        Retention {
+            ms,
+            bytes,
+            is_longer_here: plan.withheld.iter().any(|setting| setting.starts_with("retention.")),
+        }
+    }
+
+    fn selected_values(&self) -> Overrides {
         let mut values = self.effective.clone();
         values.retain(|key, _| {
             key == TIMESTAMP_DIFFERENCE
@@ -133,6 +176,7 @@ pub fn described_keys() -> Vec<&'static str> {
     [
         &EFFECTIVE_KEYS[..],
         &OVERRIDE_KEYS,
+        &PROTECTION_KEYS,
         &[MAX_MESSAGE_BYTES, TIMESTAMP_DIFFERENCE],
     ]
     .concat()
@@ -249,6 +293,8 @@ pub(super) mod tests {
             ("segment.bytes=100", "segment.bytes=1048576", false, ""),
             ("", "segment.ms=1", false, "segment.ms=deleted"),
             ("retention.ms=-1", "", false, "retention.ms=-1"),
+            ("delete.retention.ms=-1", "", false, "delete.retention.ms=3153600000000"),
+            ("min.cleanable.dirty.ratio=-1", "", false, ""),
             ("retention.ms=1 retention.bytes=0", "", false, ""),
             ("retention.ms=1", "", true, "retention.ms=1"),
             (

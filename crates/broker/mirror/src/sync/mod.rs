@@ -7,10 +7,15 @@ mod acls;
 mod configs;
 mod offsets;
 mod outcome;
+mod protection;
+mod revocations;
 mod topics;
+mod vendor_values;
 
 pub use acls::{AclPlan, AclScope, acl_record, created_acls};
-pub use configs::{BARRIER, ConfigPlan, TopicConfigs, barrier_change, described_keys};
-pub use offsets::{GroupKey, GroupOffset, GroupOffsets, LocalGroup, OffsetLedger};
+pub use configs::{BARRIER, ConfigPlan, Retention, TopicConfigs, barrier_change, described_keys};
+pub use offsets::{GroupKey, GroupOffset, GroupOffsets, OffsetLedger, OffsetOwner};
 pub use outcome::{SyncFinding, SyncFindingKind, SyncOutcome};
+pub use protection::ProtectionPlan;
+pub use revocations::{Revocations, restricts_writes};
 pub use topics::{MARKER_KEY, creation_configs, creation_marker, is_created_by, is_internal_topic, replication_factor};

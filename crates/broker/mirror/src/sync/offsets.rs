@@ -24,17 +24,19 @@ pub struct GroupOffset {
     pub metadata: String,
     /// Whether the commit had a leader epoch, which the mirror's commits never have.
     pub has_leader_epoch: bool,
+    /// The number of records that a share group has yet to process, if a command has read it from the source.
+    pub share_lag: Option<i64>,
 }
 
 pub type GroupOffsets = BTreeMap<TopicPartition, GroupOffset>;
 
-/// A group in this cluster. The default is a group that does not exist.
-#[derive(Clone, Debug, Default)]
-pub struct LocalGroup {
-    pub has_members: bool,
-    /// Whether the group has a protocol type that only a member can have set.
-    pub has_had_members: bool,
-    pub offsets: GroupOffsets,
+/// The writer of a group's local offset in one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OffsetOwner {
+    Mirror,
+    Client,
+    /// Neither the commit nor the ledger shows the writer. It can be the mirror, if the ledger was lost.
+    Unknown,
 }
 
 /// The offsets that one mirror may have committed.
@@ -61,7 +63,7 @@ impl GroupOffset {
         Self {
             offset: self.offset.min(high_watermark),
             metadata: self.metadata.clone(),
-            has_leader_epoch: false,
+            ..Self::default()
         }
     }
 
@@ -98,32 +100,18 @@ impl OffsetLedger {
         self.groups.keys()
     }
 
-    /// Returns whether a client has used the group in this cluster. The ledger must have been loaded after `local` was read.
-    pub fn has_moved(&self, group: &GroupKey, local: &LocalGroup, is_mirrored: impl Fn(&str) -> bool) -> bool {
-        let pages = self.groups.get(group).into_iter().flat_map(BTreeMap::values);
-        let is_adopted = pages.flat_map(BTreeMap::values).any(|page| page.is_adopted);
-        let was_used = local.has_had_members || local.offsets.values().any(|offset| offset.has_leader_epoch);
-        let mut mirrored = local
-            .offsets
-            .iter()
-            .filter(|(partition, _)| is_mirrored(&partition.topic));
-        local.has_members
-            || (was_used && !is_adopted)
-            || mirrored.any(|(partition, offset)| !self.contains(group, partition, offset.offset))
-    }
-
-    /// Returns whether a group lags behind its `source` offsets with no sign of a local consumer. The mirror may then have
-    /// committed its offsets, and lost their records in the ledger.
-    pub fn may_be_stale(&self, group: &GroupKey, local: &LocalGroup, source: &GroupOffsets) -> bool {
-        let was_used = local.has_had_members || local.offsets.values().any(|offset| offset.has_leader_epoch);
-        let is_lagging = source.iter().any(|(partition, original)| {
-            self.pages(group, partition).is_none()
-                && local
-                    .offsets
-                    .get(partition)
-                    .is_none_or(|copy| copy.offset < original.offset)
-        });
-        is_lagging && !was_used && !local.has_members
+    /// Returns the writer of a local offset. The ledger must have been loaded after `local` was read.
+    pub fn owner(&self, group: &GroupKey, partition: &TopicPartition, local: &GroupOffset) -> OffsetOwner {
+        let pages = self.pages(group, partition);
+        let is_recorded =
+            |page: &Page| page.contains(partition, local.offset) && (page.is_adopted || !local.has_leader_epoch);
+        if pages.is_some_and(|pages| pages.values().any(is_recorded)) {
+            OffsetOwner::Mirror
+        } else if pages.is_some() || local.has_leader_epoch {
+            OffsetOwner::Client
+        } else {
+            OffsetOwner::Unknown
+        }
     }
 
     /// Returns the records that must be stored before `commits` replace the `current` offsets.
@@ -174,7 +162,8 @@ impl OffsetLedger {
             .collect()
     }
 
-    fn contains(&self, group: &GroupKey, partition: &TopicPartition, offset: i64) -> bool {
+    /// Returns whether the mirror has recently synced this offset.
+    pub fn contains(&self, group: &GroupKey, partition: &TopicPartition, offset: i64) -> bool {
         self.pages(group, partition)
             .is_some_and(|pages| pages.values().any(|page| page.contains(partition, offset)))
     }
@@ -226,7 +215,7 @@ fn parse_name(name: &str) -> Option<(&str, PageKey, &str)> {
 }
 
 const PARTITIONS_PER_PAGE: i32 = 128;
-/// A commit that more than this number of later ones have overtaken makes its group appear moved, which is reported.
+/// A commit that more than this number of later ones have overtaken makes its partition appear moved, which is reported.
 const RECENT_OFFSETS_MAX: usize = 8;
 
 #[cfg(test)]
@@ -243,16 +232,20 @@ mod tests {
         }
 
         fn plan(&self, writer: &str, current: i64, next: i64) -> Vec<Record> {
-            self.ledger()
-                .record_commits(writer, &group(), &at(current).offsets, &at(next).offsets)
+            self.ledger().record_commits(writer, &group(), &at(current), &at(next))
         }
 
         fn store(&mut self, records: Vec<Record>) {
             records.into_iter().for_each(|record| self.0.apply(record));
         }
 
-        fn has_moved(&self, local: &LocalGroup) -> bool {
-            self.ledger().has_moved(&group(), local, |_| true)
+        fn owner(&self, offset: i64, has_leader_epoch: bool) -> OffsetOwner {
+            let local = GroupOffset {
+                offset,
+                has_leader_epoch,
+                ..Default::default()
+            };
+            self.ledger().owner(&group(), &TopicPartition::new("t", 300), &local)
         }
     }
 
@@ -263,61 +256,27 @@ mod tests {
         }
     }
 
-    fn at(offset: i64) -> LocalGroup {
-        let offsets = [(
+    fn at(offset: i64) -> GroupOffsets {
+        [(
             TopicPartition::new("t", 300),
             GroupOffset {
                 offset,
                 ..Default::default()
             },
         )]
-        .into();
-        LocalGroup {
-            offsets,
-            ..Default::default()
-        }
+        .into()
     }
 
     #[test]
-    fn any_sign_of_a_local_client_protects_a_group() {
+    fn any_sign_of_a_local_client_protects_an_offset() {
         let mut fixture = Fixture::default();
-        assert!(!fixture.has_moved(&LocalGroup::default()));
-        assert!(fixture.has_moved(&at(10)), "a lost ledger is no evidence");
+        assert_eq!(fixture.owner(10, false), OffsetOwner::Unknown);
+        assert_eq!(fixture.owner(10, true), OffsetOwner::Client);
         fixture.store(fixture.plan("1", 5, 10));
-        assert!(!fixture.has_moved(&at(10)));
-        let mut with_epoch = at(10);
-        with_epoch
-            .offsets
-            .values_mut()
-            .for_each(|offset| offset.has_leader_epoch = true);
-        let active = LocalGroup {
-            has_members: true,
-            ..at(10)
-        };
-        let idle = LocalGroup {
-            has_had_members: true,
-            ..at(10)
-        };
-        for local in [at(7), at(11), with_epoch, active, idle] {
-            assert!(fixture.has_moved(&local), "{local:?}");
+        assert_eq!(fixture.owner(10, false), OffsetOwner::Mirror);
+        for (offset, has_leader_epoch) in [(7, false), (11, false), (10, true)] {
+            assert_eq!(fixture.owner(offset, has_leader_epoch), OffsetOwner::Client);
         }
-    }
-
-    #[test]
-    fn a_lagging_group_may_be_stale_only_without_a_ledger_and_a_consumer() {
-        let mut fixture = Fixture::default();
-        let is_stale = |fixture: &Fixture, local| fixture.ledger().may_be_stale(&group(), &local, &at(10).offsets);
-        assert!(is_stale(&fixture, at(7)));
-        assert!(!is_stale(&fixture, at(10)));
-        assert!(!is_stale(
-            &fixture,
-            LocalGroup {
-                has_had_members: true,
-                ..at(7)
-            }
-        ));
-        fixture.store(fixture.plan("1", 5, 10));
-        assert!(!is_stale(&fixture, at(7)));
     }
 
     #[test]
@@ -329,7 +288,7 @@ mod tests {
         }
         fixture.store(concurrent);
         for offset in [6, 98, 100, 500] {
-            assert!(!fixture.has_moved(&at(offset)), "{offset}");
+            assert_eq!(fixture.owner(offset, false), OffsetOwner::Mirror, "{offset}");
         }
         assert!(fixture.plan("1", 100, 100).is_empty(), "a recommit needs no record");
         fixture.store(fixture.ledger().record_removal(&group()));
@@ -339,11 +298,8 @@ mod tests {
     #[test]
     fn an_adopted_group_is_synced_until_it_commits_here_again() {
         let mut fixture = Fixture::default();
-        fixture.store(fixture.ledger().record_adoption(&group(), &at(10).offsets));
-        assert!(!fixture.has_moved(&LocalGroup {
-            has_had_members: true,
-            ..at(10)
-        }));
-        assert!(fixture.has_moved(&at(11)));
+        fixture.store(fixture.ledger().record_adoption(&group(), &at(10)));
+        assert_eq!(fixture.owner(10, true), OffsetOwner::Mirror);
+        assert_eq!(fixture.owner(11, false), OffsetOwner::Client);
     }
 }

@@ -1,5 +1,11 @@
 //! The problems and notes of a metadata sync.
 
+use std::collections::BTreeMap;
+
+use klamm_types::TopicPartition;
+
+use super::Retention;
+use crate::status::Check;
 use crate::{MirrorId, SyncProblem, SyncReport};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -9,6 +15,11 @@ pub struct SyncOutcome {
     pub problems: Vec<SyncFinding>,
     /// Deliberate differences from the source, which do not make the mirror unhealthy.
     pub notes: Vec<SyncFinding>,
+    /// The differences that leave a promotion unproven. Only a command's sync has this field and the following ones.
+    pub differences: Vec<(Check, SyncFinding)>,
+    pub retentions: BTreeMap<String, Retention>,
+    /// The lowest offset that a group of the source has committed in each partition.
+    pub lowest_offsets: BTreeMap<TopicPartition, i64>,
 }
 
 /// A message, with the topic and the group that it names.
@@ -37,6 +48,7 @@ impl SyncOutcome {
         self.topics.extend(other.topics);
         self.problems.extend(other.problems);
         self.notes.extend(other.notes);
+        self.differences.extend(other.differences);
     }
 
     pub fn has_problem(&self, kind: SyncFindingKind) -> bool {

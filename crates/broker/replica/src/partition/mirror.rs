@@ -31,6 +31,7 @@ pub struct MirrorLog {
     pub start: Offset,
     pub high_watermark: Offset,
     pub end: Offset,
+    pub size_bytes: u64,
     /// The setting `delete.retention.ms` if the topic is compacted.
     pub tombstone_retention_ms: Option<i64>,
     /// Whether the topic keeps the last record of each key regardless of its age.
@@ -45,6 +46,7 @@ impl MirrorLeader {
             start: log.log_start_offset(),
             high_watermark: log.high_watermark(),
             end: log.log_end_offset(),
+            size_bytes: log.segments().size_bytes(),
             tombstone_retention_ms: log.config().is_compact.then_some(log.config().delete_retention_ms),
             is_compact_only: log.config().is_compact && !log.config().is_delete,
         })

@@ -18,7 +18,7 @@ use klamm_client::{
 use klamm_config::keys;
 use klamm_metadata::MetadataVersion;
 use klamm_mirror::{BrokerReport, SourceLocation, SourceProbe};
-use klamm_mirror_runtime::source::Source;
+use klamm_mirror_runtime::source::{Source, TokenCache};
 use klamm_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use klamm_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
@@ -144,7 +144,7 @@ fn requested_mirror_query(
 /// Connects to a source, and returns its cluster ID.
 async fn probe_source(broker: &Broker, location: &SourceLocation) -> Result<String, String> {
     let directory = broker.configs.node().get(keys::KLAMM_MIRROR_SOURCES_DIR);
-    let source = Source::open(&broker.io, location, &directory, None).await;
+    let source = Source::open(&broker.io, location, &directory, &TokenCache::default(), None).await;
     Ok(source.map_err(|error| error.to_string())?.cluster_id().to_owned())
 }
 

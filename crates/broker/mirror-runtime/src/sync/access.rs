@@ -1,0 +1,121 @@
+//! Checks for a promotion that the clients of its topics keep their access, and undoes the operator's fence of the source.
+
+use std::collections::BTreeSet;
+
+use klamm_authorizer::{Acl, Operation, PermissionType, ResourceType};
+use klamm_client::Client;
+use klamm_mirror::status::Check;
+use klamm_mirror::sync::{AclScope, SyncFindingKind, restricts_writes};
+
+use super::acls;
+use super::command::PromotionStep;
+use super::round::{Round, SyncResult, invalid};
+use crate::store::HistoryReader;
+
+pub(super) async fn sync(
+    round: &mut Round<'_>,
+    source: &Client,
+    history: &mut HistoryReader,
+    step: PromotionStep,
+    keeps_revocations: bool,
+) -> SyncResult {
+    let topics = round.followed_topics();
+    let groups = round.mirror.definition.groups.compile().map_err(invalid)?;
+    let scope = AclScope {
+        topics: topics.iter().map(String::as_str).collect(),
+        groups: &groups,
+        moved_topics: BTreeSet::new(),
+    };
+    if !round.mirror.definition.syncs_acls {
+        return compare_unsynced(round, source, &scope).await;
+    }
+    let Some(synced) = Box::pin(acls::sync(round, source, history)).await? else {
+        return Ok(());
+    };
+    report_local_denials(round, &scope, &synced.source, &synced.local);
+    for acl in synced
+        .withheld
+        .iter()
+        .filter(|acl| acl.resource_type == ResourceType::TOPIC && scope.selects(acl) == Ok(true))
+    {
+        if [Operation::READ, Operation::ALL].contains(&acl.operation)
+            || (keeps_revocations && acl.operation == Operation::WRITE)
+        {
+            add_difference(
+                round,
+                format!(
+                    "the source's change of {acl} is not copied, because clients have moved; apply it with klamm acls"
+                ),
+            );
+        }
+    }
+    if keeps_revocations {
+        return Ok(());
+    }
+    let revoked = synced
+        .revocations
+        .find_recent(&scope.topics, &synced.local, round.store.cluster().wall_ms());
+    let (writes, others): (Vec<_>, Vec<_>) = revoked.into_iter().partition(|acl| acl.operation == Operation::WRITE);
+    for acl in others {
+        let message = format!(
+            "the source's recent change of {acl} also locks producers out of this cluster; revoke only Write, or pass \
+             --keep-revocations"
+        );
+        add_difference(round, message);
+    }
+    for acl in &writes {
+        let action = if restricts_writes(acl) { "deletes" } else { "restores" };
+        let message =
+            format!("the promotion {action} {acl} here, so that producers can write; --keep-revocations prevents that");
+        round.outcome.notes.push(SyncFindingKind::Permission.finding(message));
+    }
+    if step == PromotionStep::Stopped {
+        let (denials, grants): (Vec<_>, Vec<_>) = writes.into_iter().partition(restricts_writes);
+        acls::create(round, &grants, &BTreeSet::new()).await?;
+        acls::delete(round, &denials).await?;
+    }
+    Ok(())
+}
+
+/// Compares the ACLs of a mirror that does not copy them.
+async fn compare_unsynced(round: &mut Round<'_>, source: &Client, scope: &AclScope<'_>) -> SyncResult {
+    let message = match (acls::list_source(source).await, acls::list_local(round).await?) {
+        (Err(error), _) => error.message,
+        (Ok(None), None) => return Ok(()),
+        (Ok(None), Some(_)) => "only this cluster has an authorizer; check that its ACLs admit the clients".to_owned(),
+        (Ok(Some(_)), None) => "only the source has an authorizer, so every client has full access here".to_owned(),
+        (Ok(Some(originals)), Some(local)) => {
+            let plan = scope.plan(&originals, &local, &BTreeSet::new()).map_err(invalid)?;
+            for acl in plan.created_allows.iter().chain(&plan.created_denies) {
+                if restricts_writes(acl) {
+                    let message = format!("only the source has {acl}; create it here unless it serves the cutover");
+                    round.outcome.notes.push(SyncFindingKind::Permission.finding(message));
+                } else {
+                    add_difference(
+                        round,
+                        format!("only the source has {acl}; create it here, or run update --acls"),
+                    );
+                }
+            }
+            report_local_denials(round, scope, &originals, &local);
+            return Ok(());
+        }
+    };
+    add_difference(round, message);
+    Ok(())
+}
+
+fn report_local_denials(round: &mut Round<'_>, scope: &AclScope<'_>, source: &BTreeSet<Acl>, local: &BTreeSet<Acl>) {
+    for acl in local.difference(source) {
+        if acl.permission_type == PermissionType::DENY && scope.selects(acl) != Ok(false) {
+            add_difference(
+                round,
+                format!("only this cluster has {acl}; delete it if it applies to a client that moves"),
+            );
+        }
+    }
+}
+
+fn add_difference(round: &mut Round<'_>, message: String) {
+    round.add_difference(Check::Access, SyncFindingKind::Permission.finding(message));
+}

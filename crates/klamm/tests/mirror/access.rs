@@ -1,0 +1,56 @@
+//! Tests that producers can write after a promotion, although the source has revoked their access.
+
+use klamm_records::BatchSpec;
+use klamm_testkit::wait_until;
+use klamm_types::ErrorCode;
+
+use super::site::{Site, assert_finding, batch};
+
+#[test]
+fn a_promotion_undoes_the_fence_of_the_source() {
+    let properties = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\nallow.everyone.if.no.acl.found=true\n";
+    let source = Site::start_source(properties);
+    let destination = Site::start_destination(properties);
+    let topics = ["t-removed", "t-denied", "t-banned", "t-last"];
+    source.create_topics(&topics);
+    let acls = |line: &str| source.node.run_tool(&format!("acls --force {line}"));
+    let prefix = "--topic t- --resource-pattern-type prefixed";
+    acls(&format!(
+        "--add --allow-principal User:* --operation Read --operation AlterConfigs {prefix}"
+    ));
+    for topic in topics {
+        acls(&format!(
+            "--add --allow-principal User:ANONYMOUS --producer --topic {topic}"
+        ));
+    }
+    destination.create_mirror(&source, "main");
+    assert_finding(
+        &destination.mirror("promote main --dry-run --timeout 120", 2)["notes"],
+        "permission",
+        &["update --acls"],
+    );
+    destination.mirror("update main --acls", 0);
+    wait_until(|| destination.node.run_tool("acls --list").contains("t-removed"));
+
+    acls("--remove --allow-principal User:ANONYMOUS --producer --topic t-removed --topic t-banned");
+    acls("--add --deny-principal User:* --operation Write --topic t-denied");
+    let is_denied = |topic| {
+        destination.produce(topic, batch(BatchSpec::default(), 0..1)) == Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED)
+    };
+    wait_until(|| is_denied("t-removed") && is_denied("t-denied"));
+    assert_finding(
+        &destination.mirror("promote main --dry-run --timeout 120", 0)["notes"],
+        "permission",
+        &["restores", "t-banned"],
+    );
+    destination.mirror("promote main --topics t-removed,t-denied", 0);
+    destination.mirror("promote main --topics t-banned --keep-revocations", 0);
+
+    // The fence of the last wave also covers the topics that have moved.
+    acls(&format!("--add --deny-principal User:* --operation Write {prefix}"));
+    destination.mirror("promote main", 0);
+    for topic in ["t-removed", "t-denied", "t-last"] {
+        destination.append(topic, 0..1);
+    }
+    assert!(is_denied("t-banned"));
+}

@@ -1,0 +1,61 @@
+//! A proxy on the loopback interface that makes a Klamm source imitate another vendor's broker.
+
+use std::io::{self, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+
+pub(super) struct Proxy {
+    pub(super) port: u16,
+    is_stopped: Arc<AtomicBool>,
+}
+
+impl Proxy {
+    /// Forwards requests to `target_port`. `rewrite` receives each response with the API key of its request.
+    pub(super) fn start(target_port: u16, rewrite: impl Fn(i16, &mut Vec<u8>) + Send + Sync + 'static) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let proxy = Self {
+            port: listener.local_addr().unwrap().port(),
+            is_stopped: Arc::default(),
+        };
+        let is_stopped = proxy.is_stopped.clone();
+        let rewrite = Arc::new(rewrite);
+        thread::spawn(move || {
+            for client in listener.incoming().take_while(|_| !is_stopped.load(Ordering::Relaxed)) {
+                let rewrite = rewrite.clone();
+                thread::spawn(move || forward(client?, target_port, &*rewrite));
+            }
+        });
+        proxy
+    }
+}
+
+impl Drop for Proxy {
+    fn drop(&mut self) {
+        self.is_stopped.store(true, Ordering::Relaxed);
+        let _ = TcpStream::connect(("127.0.0.1", self.port));
+    }
+}
+
+fn forward(mut client: TcpStream, port: u16, rewrite: &dyn Fn(i16, &mut Vec<u8>)) -> io::Result<()> {
+    let mut server = TcpStream::connect(("127.0.0.1", port))?;
+    loop {
+        let request = read_frame(&mut client)?;
+        write_frame(&mut server, &request)?;
+        let mut response = read_frame(&mut server)?;
+        rewrite(i16::from_be_bytes([request[0], request[1]]), &mut response);
+        write_frame(&mut client, &response)?;
+    }
+}
+
+fn read_frame(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
+    let mut length = [0; 4];
+    stream.read_exact(&mut length)?;
+    let mut frame = vec![0; u32::from_be_bytes(length) as usize];
+    stream.read_exact(&mut frame).map(|()| frame)
+}
+
+fn write_frame(stream: &mut TcpStream, frame: &[u8]) -> io::Result<()> {
+    stream.write_all(&[&(frame.len() as u32).to_be_bytes(), frame].concat())
+}

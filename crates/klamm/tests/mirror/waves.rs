@@ -1,0 +1,164 @@
+//! Tests migrations in several promotions, and the cancellation of one.
+
+use std::process::Stdio;
+
+use klamm_builders::requests;
+use klamm_testkit::{Process, eventually, wait_until};
+use serde_json::json;
+
+use super::cutover::open_transaction;
+use super::site::{Site, assert_finding};
+
+#[test]
+fn a_group_with_members_is_synced_in_the_topics_that_they_do_not_read() {
+    for protocol in ["classic", "consumer"] {
+        let (source, destination) = Site::start_mirrored(&["first", "second", "early"]);
+        for topic in ["first", "second", "early"] {
+            source.commit(topic, 3);
+        }
+        destination.mirror("promote main --topics first", 0);
+        let line = format!(
+            "console-consumer --include first|early --group billing --command-property group.protocol={protocol} --command-property auto.commit.interval.ms=50"
+        );
+        let _consumer = Process::spawn(destination.node.tool(&line).stdout(Stdio::null())).unwrap();
+        let offset = |topic: &str| {
+            destination.call(8, &requests::fetch_offset("billing", topic, 0)).groups[0].topics[0].partitions[0]
+                .committed_offset
+        };
+        wait_until(|| offset("first") == 10 && offset("early") == 10);
+        let unfenced = destination.call(8, &requests::commit_offset("billing", "second", 0, 1));
+        assert_ne!(unfenced.topics[0].partitions[0].error_code, 0);
+        for topic in ["first", "second", "early"] {
+            source.commit(topic, 7);
+        }
+        destination.mirror("promote main --topics second", 0);
+        assert_finding(
+            &destination.mirror("promote main --topics early", 2)["notes"],
+            "offsets",
+            &["offset 10", "at 7"],
+        );
+        assert_eq!(["first", "second", "early"].map(offset), [10, 7, 10]);
+    }
+}
+
+#[test]
+fn a_member_protects_its_topic_before_its_first_commit() {
+    let (source, destination) = Site::start_mirrored(&["read", "unread"]);
+    source.commit("read", 3);
+    wait_until(|| destination.mirrored_commit("read") == Some(3));
+    assert_eq!(
+        destination
+            .call(1, &requests::join_consumer_group("billing", "member", "read"))
+            .error_code,
+        0
+    );
+    source.commit("read", 7);
+    source.commit("unread", 7);
+    assert_finding(
+        &destination.mirror("promote main", 2)["notes"],
+        "offsets",
+        &["members in this cluster"],
+    );
+    assert_eq!(
+        ["read", "unread"].map(|topic| destination.mirrored_commit(topic)),
+        [Some(3), Some(7)]
+    );
+}
+
+#[test]
+fn a_share_group_moves_in_waves() {
+    let (source, destination) = Site::start_mirrored(&["first", "second"]);
+    source.call(4, &requests::find_coordinator(0, "queue"));
+    let set = |topic, offset| {
+        wait_until(|| {
+            source
+                .call(0, &requests::alter_share_offset("queue", topic, 0, offset))
+                .error_code
+                == 0
+        })
+    };
+    let offset = |name: &str| {
+        let response = destination.call(0, &requests::describe_share_offsets("queue"));
+        response.groups[0]
+            .topics
+            .iter()
+            .find(|topic| topic.topic_name == name)
+            .map(|topic| topic.partitions[0].start_offset)
+    };
+    set("first", 3);
+    source
+        .node
+        .run_tool("console-share-consumer --topic first --group queue --max-messages 7");
+    destination.mirror("promote main --topics first", 0);
+    let _consumer = Process::spawn(
+        destination
+            .node
+            .tool("console-share-consumer --topic first --group queue")
+            .stdout(Stdio::null()),
+    )
+    .unwrap();
+    wait_until(|| {
+        destination
+            .node
+            .run_tool("share-groups --describe --group queue --state")
+            .contains("Stable")
+    });
+    set("second", 7);
+    destination.mirror("promote main", 0);
+    assert_eq!(["first", "second"].map(offset), [Some(10), Some(7)]);
+}
+
+#[test]
+fn a_pending_offset_commit_blocks_only_its_own_topic() {
+    let (source, destination) = Site::start_mirrored(&["orders", "pending"]);
+    source.commit("orders", 3);
+    source.commit("pending", 3);
+    source.call(4, &requests::find_coordinator(1, "app"));
+    let producer = eventually("the producer has an ID", || {
+        Some(source.call(4, &requests::init_transactions("app", 900_000))).filter(|response| response.error_code == 0)
+    });
+    let commit = requests::commit_txn_offset(
+        "app",
+        producer.producer_id,
+        producer.producer_epoch,
+        "billing",
+        "pending",
+        5,
+    );
+    wait_until(|| source.call(5, &commit).topics[0].partitions[0].error_code == 0);
+    destination.mirror("promote main --topics orders", 0);
+    assert_eq!(destination.mirrored_commit("orders"), Some(3));
+    assert_finding(
+        &destination.mirror("promote main", 1)["problems"],
+        "source",
+        &["billing"],
+    );
+}
+
+#[test]
+fn an_unfinished_promotion_is_cancelled_without_changing_the_copy() {
+    let (source, destination) = Site::start_mirrored(&["orders"]);
+    open_transaction(&source, "orders");
+    destination.await_end_offset("orders", 15);
+    for (end, line, code) in [(15, "promote main --cancel", 0), (16, "promote main --timeout 1", 1)] {
+        // This entry is the state after an interrupted promotion.
+        let defaults = destination.call(4, &requests::describe_configs(4, ""));
+        let entry = defaults.results[0]
+            .configs
+            .iter()
+            .find(|config| config.name.ends_with(".orders"))
+            .unwrap();
+        let key = entry.name.replace(".mirroring.", ".promoting.");
+        destination
+            .node
+            .run_tool(&format!("configs --alter --broker-defaults --add-config {key}=true"));
+        wait_until(|| destination.try_mirror("status main").1["mirrors"][0]["problems"][0]["kind"] == "state");
+        source.append("orders", end..end + 1);
+        destination.mirror(line, code);
+        destination.await_end_offset("orders", end + 1);
+        destination.mirror("verify main", 0);
+        destination.assert_read_only("orders");
+    }
+    destination.mirror("failover main", 0);
+    assert_eq!(destination.mirror("promote main --cancel", 1)["topics"], json!([]));
+}
