@@ -300,6 +300,7 @@ pub(crate) const CASES: &[Case] = &[
     ),
     klamm("mirror-kafka", MIRRORING_TOOLS, mirroring::from_kafka),
     klamm("mirror-zookeeper", MIRRORING_TOOLS, mirroring::from_zookeeper_mode).with_releases(&[(3, 9)]),
+    klamm("mirror-waves", &[ApacheKafka, JavaClients], mirroring::in_waves),
     klamm("mirror-klamm", MIRRORING_TOOLS, mirroring::from_klamm),
     klamm("resize-klamm", &[FranzGo], replication::resize),
     klamm("resize-mixed", &[ApacheKafka, FranzGo], replication::resize_mixed),

@@ -13,7 +13,7 @@ use crate::layout;
 use crate::program::Program;
 
 const NAME: &str = "java-client";
-const SOURCES: [&str; 15] = [
+const SOURCES: [&str; 16] = [
     "CertificateMatrix.java",
     "Clients.java",
     "Copy.java",
@@ -28,6 +28,7 @@ const SOURCES: [&str; 15] = [
     "Streams.java",
     "TestCertificate.java",
     "Transactions.java",
+    "Waves.java",
     "WordCount.java",
 ];
 

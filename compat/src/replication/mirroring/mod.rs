@@ -4,6 +4,7 @@
 mod clients;
 mod failover;
 mod topics;
+mod waves;
 
 use std::path::Path;
 
@@ -16,6 +17,7 @@ use crate::case::CaseContext;
 use crate::external_tools::klamm;
 use crate::node::Implementation::{self, Kafka, Klamm};
 use clients::{Contents, Group};
+pub(crate) use waves::in_waves;
 
 /// The topic that the load generator writes in transactions.
 const TOPIC: &str = "copies";
