@@ -2,13 +2,14 @@
 
 use klamm_builders::{batches, requests};
 use klamm_records::{BatchBuilder, BatchSpec};
-use klamm_testkit::{PipedNode, eventually, wait_until};
+use klamm_testkit::{ClusterNode, PipedNode, eventually, wait_until};
 use klamm_types::{ErrorCode, Timestamp};
 
-use super::site::{START_MS, Site, TIMEOUT_MS, assert_finding, batch};
+use super::cutover::open_transaction;
+use super::site::{DESTINATION_ID, START_MS, Site, TIMEOUT_MS, assert_finding, batch};
 use crate::assertions::AssertText;
 use crate::console::http_request;
-use crate::process::{klamm, reserve_port_pair, start_dev, words};
+use crate::process::{format_storage_for_cluster, klamm, reserve_port_pair, start_dev, words};
 
 #[test]
 fn a_batch_of_20_mb_is_copied_after_another_partition_has_failed() {
@@ -76,6 +77,36 @@ fn a_start_time_does_not_apply_to_compact_only_topics_or_records_without_timesta
         let verification = destination.mirror(&format!("verify main --topics {topic}"), 0);
         assert_eq!(verification["comparedRecords"], copied, "{topic}");
     }
+}
+
+#[test]
+fn a_follower_replicates_an_uncommitted_gap() {
+    let source = Site::start_source("log.cleaner.delete.retention.ms=1000\nmin.insync.replicas=2\n");
+    let destination = Site::start_destination("");
+    let mut follower = ClusterNode::new(destination.dir.path(), klamm, 2, "broker");
+    follower.configure(&format!(
+        "controller.quorum.voters=1@{}\n",
+        destination.node.controller()
+    ));
+    format_storage_for_cluster(DESTINATION_ID, &follower.config, &[]);
+    follower.start();
+    source.create_topics(&["orders"]);
+    // With an open transaction, a follower checks every gap for a missed marker.
+    open_transaction(&source, "orders");
+    destination.create_mirror(&source, "main --replication-factor 2");
+    destination.mirror("status main --wait --timeout 120", 0);
+    wait_until(|| {
+        destination
+            .node
+            .run_tool("configs --describe --topic orders")
+            .contains("min.insync.replicas=2")
+    });
+    destination.mirror("pause main", 0);
+    source.append("orders", 5..20);
+    assert_eq!(source.delete_records("orders", 20), ErrorCode::NONE);
+    destination.mirror("resume main", 0);
+    let status = destination.mirror("status main --wait --timeout 60", 1);
+    assert_eq!(status["mirrors"][0]["lagRecords"], 0, "{status}");
 }
 
 #[test]

@@ -249,6 +249,21 @@ impl FetchedRecords<'_> {
             .collect()
     }
 
+    /// Returns the batches whose gaps the leader's cleaner may have caused. A mirror's leader also appends the gaps of its
+    /// source. A reconciliation for an uncommitted one would never let this follower fetch it, so it could never be committed.
+    fn compactable_records(&self, is_mirror: bool, mut next: Offset) -> &[u8] {
+        if !is_mirror {
+            return self.records;
+        }
+        // A new leader's high watermark can be too low for the batches of earlier epochs.
+        let batches = Batches::new(self.records).flatten().take_while(|batch| {
+            std::mem::replace(&mut next, batch.next_offset()) < self.high_watermark
+                || batch.leader_epoch() != self.position.leader_epoch
+        });
+        let size_bytes: usize = batches.map(|batch| batch.size_bytes()).sum();
+        self.records.get(..size_bytes).unwrap_or(self.records)
+    }
+
     /// Returns the leader's offsets if the records can be appended, and otherwise the step to take instead. The caller must
     /// have waited for the log.
     fn decide(
@@ -284,7 +299,9 @@ impl FetchedRecords<'_> {
         if log.ends_inside_first_batch(self.records, self.log_start) {
             return Ok(Err(FollowerStep::AppendAroundStart));
         }
-        let has_gap = tracks_gaps && CompactionGaps::are_in(self.records, log.log_end_offset());
+        let end = log.log_end_offset();
+        let is_mirror = state.config.mirror_state.is_some();
+        let has_gap = tracks_gaps && CompactionGaps::are_in(self.compactable_records(is_mirror, end), end);
         if has_gap && !follower.are_gaps_harmless(clock.monotonic()) && !CompactionGaps::add(log) {
             return Ok(Err(FollowerStep::MarkGap));
         }
