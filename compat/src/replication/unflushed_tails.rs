@@ -4,13 +4,14 @@
 //! Each disk is synced once per round, at a different time, as the kernels of separate machines would write back their pages.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::mpsc;
 use std::time::{Duration, Instant, SystemTime};
 use std::{fs, thread};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use klamm_builders::{batches, requests};
 use klamm_records::{Batches, DecompressionLimits};
-use klamm_testkit::{Connection, latency_limit};
+use klamm_testkit::{Connection, WAIT_TIMEOUT, latency_limit};
 use klamm_types::Timestamp;
 
 use super::cluster::ReplicatedCluster;
@@ -68,13 +69,21 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
 fn produce_until_power_loss(cluster: &mut ReplicatedCluster, round: usize) -> Result<Records> {
     cluster.elect_preferred()?;
     let mut producers = Vec::new();
+    let (progress, responses) = mpsc::channel();
     for node in &cluster.nodes {
         let connection = node.connect()?;
         let led = Vec::from_iter((node.id - 1..PARTITIONS).step_by(3));
-        producers.push(thread::spawn(move || produce(connection, &led, round)));
+        let progress = progress.clone();
+        producers.push(thread::spawn(move || produce(connection, &led, round, &progress)));
     }
     for node in cluster.nodes.iter().cycle().skip(round).take(3) {
-        thread::sleep(BETWEEN_SYNCS);
+        // Count responses instead of time, because a JVM that has just started acknowledges little.
+        responses.try_iter().for_each(drop);
+        for _ in 0..RESPONSES_PER_SYNC {
+            responses
+                .recv_timeout(WAIT_TIMEOUT)
+                .context("the producers make no progress")?;
+        }
         node.sync_disk()?;
     }
     // Freeze all nodes first, so that no node observes the failure of another node or of its own disk.
@@ -92,7 +101,7 @@ fn produce_until_power_loss(cluster: &mut ReplicatedCluster, round: usize) -> Re
 }
 
 /// Writes to all partitions with `acks=all` until the connection closes.
-fn produce(mut leader: Connection, partitions: &[i32], round: usize) -> Records {
+fn produce(mut leader: Connection, partitions: &[i32], round: usize, progress: &mpsc::Sender<()>) -> Records {
     let mut acknowledged = Records::new();
     let now = Timestamp(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64);
     for number in 0..REQUESTS_MAX {
@@ -107,6 +116,9 @@ fn produce(mut leader: Connection, partitions: &[i32], round: usize) -> Records 
         let results = response.responses.iter().flat_map(|topic| &topic.partition_responses);
         let written = results.filter(|result| result.error_code == 0);
         acknowledged.extend(written.map(|result| (result.index, result.base_offset, key.clone())));
+        if progress.send(()).is_err() {
+            break;
+        }
         thread::sleep(BETWEEN_REQUESTS);
     }
     acknowledged
@@ -176,6 +188,6 @@ fn connect_all(cluster: &ReplicatedCluster) -> Result<BTreeMap<i64, Connection>>
 const TOPIC: &str = "load";
 const PARTITIONS: i32 = 1_000;
 const OUTAGE_MAX: Duration = Duration::from_secs(5);
-const BETWEEN_SYNCS: Duration = Duration::from_secs(1);
+const RESPONSES_PER_SYNC: usize = 9;
 const BETWEEN_REQUESTS: Duration = Duration::from_millis(100);
 const REQUESTS_MAX: usize = 1_000;
