@@ -230,7 +230,7 @@ fn a_partition_delays_bytes_until_it_heals() {
 }
 
 #[test]
-fn a_kill_resets_connections_and_a_power_loss_does_not() {
+fn a_kill_closes_connections_and_a_power_loss_does_not() {
     sim::run(7, |simulation| async move {
         let a = simulation.host("a");
         let mut b = simulation.host("b");
@@ -240,6 +240,9 @@ fn a_kill_resets_connections_and_a_power_loss_does_not() {
         );
         let listener = listen(&b);
         let (mut client, _server) = pair(&a, &listener).await;
+        let (mut unread, _unread_server) = pair(&a, &listener).await;
+        unread.send(&[klamm_io::Part::Bytes(b"x")]).await.unwrap();
+        time::sleep(Duration::from_millis(100)).await;
         let io = b.io();
         let task = io.tasks.spawn(TaskKind::Quorum, std::future::pending::<()>());
         b.kill();
@@ -247,7 +250,8 @@ fn a_kill_resets_connections_and_a_power_loss_does_not() {
         let error = time::timeout(Duration::from_millis(10), read(&mut client, 1))
             .await
             .unwrap();
-        assert_eq!(error.unwrap_err().kind(), ErrorKind::ConnectionReset);
+        assert_eq!(error.unwrap_err().kind(), ErrorKind::UnexpectedEof);
+        assert_eq!(unread.closed().await.unwrap_err().kind(), ErrorKind::ConnectionReset);
         assert!(listener.accept().await.is_err());
         assert_eq!(
             connect(&a.io(), "b").await.unwrap_err().kind(),

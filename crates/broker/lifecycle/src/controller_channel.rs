@@ -305,7 +305,8 @@ impl Shared {
         {
             return Ok(connection);
         }
-        let config = self.config.connection.clone();
+        let mut config = self.config.connection.clone();
+        config.close_time = Some(self.status.borrow().close_times.of(&self.io, controller.id));
         let connection = Connection::open(&self.io, &controller.host, controller.port, config).await?;
         info!(
             target: "org.apache.kafka.server.NodeToControllerRequestThread",

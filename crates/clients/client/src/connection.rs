@@ -21,7 +21,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use crate::authenticator::{AuthenticationChannel, Authenticator};
 use crate::framing::{decode, encode};
 use crate::read_buffer::{self, READ_BYTES_MAX};
-use crate::{ClientError, ConnectionConfig, connector, other_protocol, restrictions};
+use crate::{ClientError, CloseTime, ConnectionConfig, connector, other_protocol, restrictions};
 
 /// A handle to a connection. Clones share the connection, which closes when the last clone is dropped.
 #[derive(Clone, Debug)]
@@ -246,6 +246,7 @@ impl Shared {
             buffer: BytesMut::new(),
             retained_bytes_max: config.retained_bytes_max,
             is_first_frame: true,
+            close_time: config.close_time.clone(),
             state: state.clone(),
             endpoint: endpoint.clone(),
         };
@@ -493,6 +494,7 @@ struct FrameReader {
     retained_bytes_max: usize,
     /// Whether the length of the first frame is still to be read.
     is_first_frame: bool,
+    close_time: Option<Arc<CloseTime>>,
     state: Arc<ConnectionState>,
     endpoint: String,
 }
@@ -504,6 +506,9 @@ impl FrameReader {
         match self.read.read_buf(&mut self.buffer).await {
             Ok(count) => {
                 self.state.received_bytes.fetch_add(count, Ordering::Relaxed);
+                if let (0, Some(close_time)) = (count, &self.close_time) {
+                    close_time.record();
+                }
                 Ok(count > 0)
             }
             Err(error) => {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use klamm_io::ThreadHandle;
 use klamm_io::metrics::Counter;
 
-use crate::ClientSecurity;
+use crate::{ClientSecurity, CloseTime};
 
 /// The configuration of one connection.
 #[derive(Clone, Debug)]
@@ -32,6 +32,7 @@ pub struct ConnectionConfig {
     /// The thread that serves the connection, or `None` for the one that opens it. Set it for a connection that the network
     /// threads share, because a hung disk can block any of them.
     pub thread: Option<ThreadHandle>,
+    pub close_time: Option<Arc<CloseTime>>,
 }
 
 /// Counts requests and responses and their bytes, excluding authentication and requests without a response.
@@ -58,6 +59,7 @@ impl Default for ConnectionConfig {
             expected_cluster_id: None,
             counters: None,
             thread: None,
+            close_time: None,
         }
     }
 }

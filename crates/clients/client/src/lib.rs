@@ -15,6 +15,7 @@ mod authentication_retry;
 mod authenticator;
 mod batch;
 mod client;
+mod close_time;
 mod connection;
 mod connection_config;
 mod connector;
@@ -59,6 +60,7 @@ pub use admin::{
 };
 pub use authentication_retry::open_with_retries;
 pub use client::{Client, ClientConfig, ClusterNode, Endpoint, EndpointKind, Target};
+pub use close_time::CloseTime;
 pub use connection::Connection;
 pub use connection_config::{ConnectionConfig, ConnectionCounters};
 pub use consumer::{

@@ -1,5 +1,6 @@
 //! The integration tests of this crate, linked into one binary.
 
+mod connection_thread;
 mod consumers;
 mod large_responses;
 mod mock;

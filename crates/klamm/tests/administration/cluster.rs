@@ -130,6 +130,10 @@ impl SimulatedCluster {
         &self.nodes[id - 1].0
     }
 
+    pub(crate) fn node(&self, id: usize) -> &Node {
+        &self.nodes[id - 1].1
+    }
+
     /// Starts a killed node again, with one log directory and no additional properties.
     pub(crate) async fn restart(&mut self, id: usize) {
         let config = config(id as i32, &["/log"], "");

@@ -1,6 +1,8 @@
 //! Tests `kafka-log-dirs --explain`.
 
-use super::cluster::with_cluster;
+use klamm_io::sim::{Fault, FaultKind};
+
+use super::cluster::{with_cluster, with_log_dirs};
 use crate::assertions::AssertText;
 
 #[test]
@@ -38,5 +40,18 @@ fn disk_usage_is_explained_with_a_working_command() {
         assert!(advice.contains("--entity-name orders "), "{output}");
         let (_, change) = advice.split_once(" --alter").unwrap();
         cluster.output(&format!("configs --alter{change}")).await;
+    });
+}
+
+#[test]
+fn an_offline_directory_is_not_shown_as_full() {
+    with_log_dirs(&["/log", "/second"], |cluster| async move {
+        cluster
+            .host(2)
+            .disk
+            .inject(Fault::on_every_change(FaultKind::Io).on_path("/second"));
+        klamm_io::time::sleep(std::time::Duration::from_secs(70)).await;
+        let output = cluster.output("log-dirs --explain --broker-list 2").await;
+        output.assert_contains("Broker 2, /second: offline or hung");
     });
 }

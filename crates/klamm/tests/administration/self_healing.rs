@@ -59,6 +59,76 @@ async fn leader_and_isr_size(cluster: &SimulatedCluster) -> (i32, usize) {
     (partition.leader_id, partition.isr_nodes.len())
 }
 
+async fn is_write_acknowledged(cluster: &SimulatedCluster, connection: &Connection) -> bool {
+    let batch = batches::keyless(cluster.io().clock.wall(), b"v");
+    let request = requests::produce(("t", Uuid::ZERO), 0, batch, 1, 20_000);
+    let response = connection.send_version(&request, 12).await;
+    response.is_ok_and(|response| response.responses[0].partition_responses[0].error_code == 0)
+}
+
+/// Waits until `successor` leads, and returns how long that took.
+async fn wait_for_leader(cluster: &SimulatedCluster, successor: usize) -> Duration {
+    let started_at = cluster.now();
+    let is_leader = || {
+        let metadata = cluster.node(successor).metadata().load();
+        let topic = metadata.image.topics.get_by_name("t").unwrap();
+        topic
+            .partitions
+            .values()
+            .all(|partition| partition.leader.0 == successor as i32)
+    };
+    while !is_leader() {
+        assert!(cluster.now() - started_at < Duration::from_secs(20));
+        time::sleep(Duration::from_millis(10)).await;
+    }
+    cluster.now() - started_at
+}
+
+#[test]
+fn a_crashed_node_is_replaced_without_waiting_for_its_lease() {
+    for position in 0..2 {
+        with_cluster(|mut cluster| async move {
+            let mut replicas = nodes(&cluster).await;
+            replicas.rotate_left(position);
+            create_topic(&cluster, replicas).await;
+            cluster.kill(replicas[0]);
+            assert!(wait_for_leader(&cluster, replicas[1]).await < Duration::from_secs(1));
+        });
+    }
+}
+
+#[test]
+fn a_leader_that_does_not_see_the_resets_of_a_firewall_is_replaced_only_after_its_lease() {
+    for position in 0..2 {
+        with_cluster(|cluster| async move {
+            let mut replicas = nodes(&cluster).await;
+            replicas.rotate_left(position);
+            create_topic(&cluster, replicas).await;
+            let connection = connect(&cluster, &format!("n{}", replicas[0]), 9092).await;
+            for peer in &replicas[1..] {
+                cluster
+                    .net
+                    .reject_packets(cluster.host(*peer).ip, cluster.host(replicas[0]).ip);
+            }
+            assert!(wait_for_leader(&cluster, replicas[1]).await < Duration::from_secs(4));
+            let write = time::timeout(Duration::from_secs(3), is_write_acknowledged(&cluster, &connection));
+            assert_ne!(write.await, Ok(true), "{position}");
+        });
+    }
+}
+
+#[test]
+fn a_former_controller_whose_broker_still_listens_does_not_count_as_crashed() {
+    with_cluster(|mut cluster| async move {
+        let [controller, second, third] = nodes(&cluster).await;
+        create_topic(&cluster, [controller, second, third]).await;
+        cluster.kill(controller);
+        let host = cluster.host(controller);
+        let _listener = host.io().net.bind((host.ip, 9092).into(), &Default::default()).unwrap();
+        assert!(wait_for_leader(&cluster, second).await > Duration::from_secs(2));
+    });
+}
+
 #[test]
 fn a_frozen_broker_is_replaced_within_three_seconds() {
     with_cluster(|cluster| async move {
@@ -122,18 +192,9 @@ fn a_leader_that_loses_the_controller_acknowledges_writes_only_while_it_still_le
             create_topic(&cluster, [2, 3, 1]).await;
             let connection = connect(&cluster, "n2", 9092).await;
             cluster.net.refuse(cluster.host(2).ip, cluster.host(1).ip);
-            time::sleep(Duration::from_millis(500)).await;
+            time::sleep(Duration::from_secs(3)).await;
             assert_eq!(leader_and_isr_size(&cluster).await.0, leader, "{properties}");
-            let request = requests::produce(
-                ("t", Uuid::ZERO),
-                0,
-                batches::keyless(cluster.io().clock.wall(), b"v"),
-                1,
-                20_000,
-            );
-            let response = connection.send_version(&request, 12).await;
-            let is_acknowledged =
-                response.is_ok_and(|response| response.responses[0].partition_responses[0].error_code == 0);
+            let is_acknowledged = is_write_acknowledged(&cluster, &connection).await;
             assert_eq!(is_acknowledged, leader == 2, "{properties} {is_only_demoted}");
         });
     }

@@ -85,10 +85,14 @@ pub enum Connectivity {
     Connected,
     /// The node has opened a further connection. After a power loss, its earlier ones still seem to be open.
     ConnectionAdded,
-    /// The node or the network has closed the node's last connection.
+    /// The node has closed its connections, so it has crashed or has given up its lease.
     Disconnected,
+    /// The node's connections were reset. A firewall may have done that without the node noticing.
+    Reset,
     /// Nothing listens on the node's controller endpoint. For a combined node, this means that its broker is also down.
     Unreachable,
+    /// Like [`Self::Unreachable`], but the node has closed no connection itself, so a firewall may be the cause.
+    Refused,
     /// The node runs Klamm and has sent a metadata fetch.
     Fetching,
     /// The node runs Klamm and was the previous active controller.

@@ -28,6 +28,8 @@ pub(crate) struct BrokerSessions {
     timeout_ms: i64,
     /// `klamm.failure.detection.grace.ms`
     grace_ms: i64,
+    /// The time after which the lease of a broker without a connection has certainly expired.
+    lease_ms: i64,
     /// The sessions, keyed by broker ID and epoch so that an older incarnation's heartbeats do not keep a newer incarnation
     /// alive.
     sessions: BTreeMap<(NodeId, BrokerEpoch), Session>,
@@ -102,8 +104,8 @@ impl Session {
             // The connection may come from a new process of the broker, so the old incarnation still counts as
             // disconnected.
             Connectivity::Connected => self.disconnect_expiry = None,
-            Connectivity::Unreachable if self.has_sent_heartbeat => {}
-            Connectivity::Disconnected | Connectivity::Unreachable => {
+            Connectivity::Unreachable | Connectivity::Refused if self.has_sent_heartbeat => {}
+            Connectivity::Disconnected | Connectivity::Reset | Connectivity::Unreachable | Connectivity::Refused => {
                 self.is_disconnected = true;
                 if !is_fenced && self.ignore_disconnects_until.is_none_or(|until| until <= now) {
                     self.disconnect_expiry.get_or_insert(now.plus_ms(grace_ms));
@@ -123,6 +125,10 @@ impl BrokerSessions {
                 .self_healing
                 .disconnect_grace
                 .map_or(config.session_timeout_ms, |grace| grace.as_millis() as i64),
+            lease_ms: config
+                .self_healing
+                .silence_timeout
+                .map_or(config.session_timeout_ms, |timeout| timeout.as_millis() as i64),
             sessions: BTreeMap::new(),
             metadata_offsets: BTreeMap::new(),
             shutdown_offsets: BTreeMap::new(),
@@ -174,7 +180,7 @@ impl BrokerSessions {
                 .values_mut()
                 .filter_map(|session| session.disconnect_expiry.as_mut())
             {
-                *expiry = now.plus_ms(RECONNECT_MS.max(self.grace_ms));
+                *expiry = now.plus_ms(RECONNECT_MS.max(self.grace_ms)).max(*expiry);
             }
         }
         let session = self.sessions.entry(incarnation);
@@ -212,12 +218,15 @@ impl BrokerSessions {
             Connectivity::Fetching => self.arbiter.on_fetch(now, broker.id),
             Connectivity::Replaced => self.arbiter.on_replaced(broker.id),
             Connectivity::Connected | Connectivity::ConnectionAdded => self.arbiter.on_connection(broker.id),
-            Connectivity::Disconnected | Connectivity::Unreachable => self.arbiter.on_disconnect(broker.id),
+            Connectivity::Disconnected | Connectivity::Reset | Connectivity::Unreachable | Connectivity::Refused => {
+                self.arbiter.on_disconnect(broker.id)
+            }
         }
         let grace_ms = match change.connectivity {
             // Skip the failure detection grace period, because the voters already waited for that period before they
             // elected this controller.
             Connectivity::Unreachable if self.grace_ms < self.timeout_ms => 0,
+            Connectivity::Reset | Connectivity::Refused => self.grace_ms.max(self.lease_ms),
             _ => self.grace_ms,
         };
         if let Some(session) = self.sessions.get_mut(&(broker.id, broker.epoch)) {

@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{error, info};
 
-use crate::crash_check::is_listening;
+use crate::crash_check::classify_refusal;
 use crate::election_wait;
 use crate::error::QuorumError;
 use crate::failover_log::FailoverLog;
@@ -377,9 +377,9 @@ impl Driver {
                 continue;
             };
             let io = self.io.clone();
+            let closes = status.close_times.clone();
             self.io.tasks.spawn(TaskKind::Client, async move {
-                if !is_listening(&io, &broker).await {
-                    let connectivity = Connectivity::Unreachable;
+                if let Some(connectivity) = classify_refusal(&io, &broker, &closes).await {
                     // An error means that the node stops.
                     let _ = calls.send(ConnectivityChange { node, connectivity }.into()).await;
                 }

@@ -40,6 +40,7 @@ pub use bootstrap::BootstrapMetadata;
 pub use change_log::ChangeLog;
 pub use config::QuorumConfig;
 pub use controller::{ControllerError, ControllerHandle};
+pub use crash_check::CloseTimes;
 pub use error::{QuorumError, RecordsError};
 pub use format::{
     DirectoryKind, FormatError, FormatOptions, FormatResult, FormatStep, FormattedDirectory, format,

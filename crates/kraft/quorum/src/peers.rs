@@ -18,6 +18,7 @@ use tokio::sync::mpsc;
 use tracing::{debug, warn};
 
 use crate::config::QuorumConfig;
+use crate::crash_check::CloseTimes;
 use crate::error::QuorumError;
 use crate::leader_check::{LeaderCheckError, check_leader};
 use crate::metadata_log::MetadataLog;
@@ -38,6 +39,7 @@ struct PeerClient {
     sender: Sender,
     log: Arc<Mutex<MetadataLog>>,
     rejection_log: LogRateLimiter,
+    close_times: CloseTimes,
 }
 
 struct OpenConnection {
@@ -80,6 +82,7 @@ impl Peers {
         scope: &Tasks,
         config: &QuorumConfig,
         log: Arc<Mutex<MetadataLog>>,
+        close_times: CloseTimes,
     ) -> (Self, mpsc::Receiver<PeerResponse>) {
         let (responses_in, responses) = mpsc::channel(RESPONSES_MAX);
         io.metrics.queue("quorum-responses", &responses_in);
@@ -102,6 +105,7 @@ impl Peers {
             },
             log,
             rejection_log: LogRateLimiter::new(),
+            close_times,
         };
         let peers = Self {
             scope: scope.clone(),
@@ -129,7 +133,7 @@ impl Peers {
         let task = async move {
             let open = idle.filter(|open| !open.connection.is_closed());
             let mut fatal = None;
-            let outcome = client.send(open, &address, &request, &mut fatal).await;
+            let outcome = client.send(open, to, &address, &request, &mut fatal).await;
             let reachability = is_reachable(&outcome).and_then(|is_reachable| match to {
                 Peer::Node(id) => Some((id, is_reachable)),
                 _ => None,
@@ -184,10 +188,19 @@ impl Peers {
 }
 
 impl PeerClient {
+    fn config_for(&self, peer: Peer) -> ConnectionConfig {
+        let mut config = self.config.clone();
+        if let Peer::Node(id) = peer {
+            config.close_time = Some(self.close_times.of(&self.io, id));
+        }
+        config
+    }
+
     /// Sends a request. If the response comes from a leader that this node must not follow, fails and sets `fatal`.
     async fn send(
         &self,
         open: Option<OpenConnection>,
+        to: Peer,
         endpoint: &Endpoint,
         request: &Request,
         fatal: &mut Option<(LeaderEpoch, Box<QuorumError>)>,
@@ -195,7 +208,7 @@ impl PeerClient {
         let mut open = match open {
             Some(open) => open,
             None => OpenConnection {
-                connection: Connection::open(&self.io, &endpoint.host, endpoint.port, self.config.clone()).await?,
+                connection: Connection::open(&self.io, &endpoint.host, endpoint.port, self.config_for(to)).await?,
                 is_checked: false,
             },
         };

@@ -7,8 +7,10 @@ use klamm_io::Monotonic;
 use klamm_raft::{Endpoint, KRaftVersion, LeaderAndEpoch, OffsetAndEpoch, ReplicaProgress, Voter, VoterSet};
 use klamm_types::{NodeId, Offset};
 
+use crate::CloseTimes;
+
 /// The current state of the quorum.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct QuorumStatus {
     pub leader: LeaderAndEpoch,
     /// The leader's endpoints; empty while there is no leader.
@@ -35,6 +37,7 @@ pub struct QuorumStatus {
     pub voters: Arc<VoterSet>,
     /// The nodes that have refused a connection in this epoch, which shows that no process is listening at their address.
     pub unreachable: Arc<BTreeSet<NodeId>>,
+    pub close_times: CloseTimes,
     /// The most recent error from contacting another node. It is set only while no leader is known.
     pub last_peer_error: Option<Arc<str>>,
     /// The ID of the current hold, which is set while a voter change waits to be written. The controller must acknowledge

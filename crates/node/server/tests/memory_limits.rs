@@ -259,6 +259,23 @@ fn clients_that_do_not_read_limit_the_responses_and_starve_no_other_client() {
 }
 
 #[test]
+fn a_closed_connection_stops_waiting_for_response_memory() {
+    with_node(RESPONSE_LIMIT, |node| async move {
+        create_large_topic(&node).await;
+        let waiting = || pool_value(&node, "klamm_network_memory_waiting_connections", "responses");
+        let _stalled = open_stalled(&node, 100, &all_metadata().repeat(20)).await;
+        time::sleep(SECOND).await;
+        let before = waiting();
+        let impatient = open_stalled(&node, 3, &all_metadata()).await;
+        time::sleep(PROMPTLY).await;
+        assert_eq!(waiting(), before + 3.0);
+        drop(impatient);
+        time::sleep(PROMPTLY).await;
+        assert_eq!(waiting(), before);
+    });
+}
+
+#[test]
 fn a_client_that_does_not_read_stays_while_response_memory_is_available() {
     with_node(RESPONSE_LIMIT, |node| async move {
         create_large_topic(&node).await;

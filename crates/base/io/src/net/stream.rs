@@ -163,7 +163,10 @@ impl Stream {
     }
 
     /// Waits, without reading, until the peer closes the connection. Never returns if the peer sends data first.
-    pub async fn closed(&mut self) {
+    ///
+    /// # Errors
+    /// If the connection was reset or has timed out.
+    pub async fn closed(&mut self) -> io::Result<()> {
         match &mut self.0 {
             Kind::Plain(transport) => transport.closed().await,
             Kind::Tls(stream) => stream.closed().await,

@@ -136,11 +136,12 @@ impl Transport {
     }
 
     /// Waits, without reading, until the peer closes the connection. Never returns if the peer sends data first.
-    pub(super) async fn closed(&mut self) {
+    pub(super) async fn closed(&mut self) -> io::Result<()> {
         match self {
             Self::Tcp(stream) => match stream.ready(Interest::READABLE).await {
                 Ok(ready) if !ready.is_read_closed() => std::future::pending().await,
-                Ok(_) | Err(_) => {}
+                Ok(_) => stream.take_error()?.map_or(Ok(()), Err),
+                Err(error) => Err(error),
             },
             #[cfg(feature = "sim")]
             Self::Sim(stream) => std::future::poll_fn(|cx| stream.poll_closed(cx)).await,

@@ -87,7 +87,7 @@ impl SimHost {
     }
 
     /// Kills the process, like `kill -9`, and returns the I/O environment of a new process. Written data stays in the page
-    /// cache, and connections are reset.
+    /// cache, and connections are closed.
     pub fn kill(&mut self) -> Io {
         self.io.tasks.abort_all();
         self.net.kill(self.ip);

@@ -94,14 +94,14 @@ impl Quorum {
         let log_dir = log.dir().to_owned();
         let log = Arc::new(Mutex::new(log));
         let metrics = RaftMetrics::register(io, &config.raft);
-        let (peers, responses) = Peers::new(io, &scope, &config, log.clone());
-        let raft = Raft::start(config.raft, start, now_ms(io), &mut effects)?;
+        let raft = Raft::start(config.raft.clone(), start, now_ms(io), &mut effects)?;
         let (commands_in, commands) = mpsc::channel(COMMANDS_MAX);
         io.metrics.queue("quorum", &commands_in);
         let (controller_messages_in, controller_messages) = mpsc::channel(CONTROLLER_MESSAGES_MAX);
         io.metrics.queue("quorum-controller", &controller_messages_in);
         let has_controller = Arc::new(AtomicBool::new(false));
         let (status, status_out) = watch::channel(build_status(&raft, now_ms(io), None, None));
+        let (peers, responses) = Peers::new(io, &scope, &config, log.clone(), status.borrow().close_times.clone());
         let handle = QuorumHandle {
             commands: commands_in,
             controller_messages: controller_messages_in,
@@ -545,6 +545,9 @@ fn build_status(raft: &Raft, now_ms: u64, hold: Option<u64>, previous: Option<&Q
             |previous| previous.voters.clone(),
         ),
         unreachable: Arc::default(),
+        close_times: previous
+            .map(|previous| previous.close_times.clone())
+            .unwrap_or_default(),
         last_peer_error: None,
         hold,
         disk_blocked_since: None,

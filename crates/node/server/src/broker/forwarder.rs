@@ -156,3 +156,33 @@ fn decode<R: ErrorResponder>(payload: &Bytes, version: i16) -> Result<R::Respons
 const STOPPING: RequestError = RequestError::ByHandler("the node stopped while it forwarded a request");
 const UNSUPPORTED: RequestError =
     RequestError::ByHandler("the controller does not support this version of the request");
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use klamm_io::{sim, watch};
+    use klamm_lifecycle::ControllerChannelConfig;
+    use klamm_protocol::ApiKey;
+    use klamm_protocol::messages::CreateTopicsRequest;
+    use klamm_quorum::QuorumStatus;
+    use klamm_types::NodeId;
+
+    use super::*;
+
+    #[test]
+    fn a_stopping_node_closes_the_connection_instead_of_returning_an_error_code() {
+        sim::run(1, |simulation| async move {
+            let timeout = Duration::from_secs(30);
+            let config = ControllerChannelConfig::new("forwarding", NodeId(1), "CONTROLLER", timeout, timeout);
+            let (quorum, status) = watch::channel(QuorumStatus::default());
+            let forwarder = Forwarder::new(ControllerChannel::new(&simulation.host("node").io(), config, status));
+            drop(quorum);
+            let to = ReplyTo::new(ApiKey::CreateTopics, 7, 1);
+            let result = forwarder
+                .forward(&EnvelopeRequest::default(), to, &CreateTopicsRequest::default())
+                .await;
+            assert!(matches!(result, Err(RequestError::ByHandler(_))), "{result:?}");
+        });
+    }
+}

@@ -34,8 +34,8 @@ use crate::controller::ControllerNode;
 use crate::handlers;
 use crate::quota::Stopwatch;
 use crate::request::{
-    Call, Client, HandlerOutcome, IncomingRequest, LoggedRequest, Origin, ReplyTo, RequestError, ResponseBuffer,
-    log_when_complete, loggable_client_id, peek_api_key,
+    Call, Client, ConnectionEnd, HandlerOutcome, IncomingRequest, LoggedRequest, Origin, ReplyTo, RequestError,
+    ResponseBuffer, log_when_complete, loggable_client_id, peek_api_key,
 };
 use crate::session::{Session, visits_many_entries, visits_many_entries_on_broker};
 
@@ -261,11 +261,11 @@ impl Apis {
     }
 
     /// Cleans up after a connection that the peer or this node closed.
-    pub(crate) fn on_connection_closed(&self, client: &Client, is_by_peer: bool) {
+    pub(crate) fn on_connection_closed(&self, client: &Client, end: ConnectionEnd) {
         match self {
             Self::Broker(broker) => broker.resources.close_share_sessions(client.connection),
             Self::Controller(node) => {
-                if let Some(peer) = node.links.record_close(client, is_by_peer) {
+                if let Some(peer) = node.links.record_close(client, end) {
                     node.quorum.report_disconnect(peer);
                 }
             }

@@ -1,7 +1,7 @@
 //! The reasons for which a connection closes, and their log levels.
 
 use crate::authentication::{AuthenticationError, FailureLog, log_authentication_error};
-use crate::request::{Client, InvalidFrame, RequestError};
+use crate::request::{Client, ConnectionEnd, InvalidFrame, RequestError};
 
 /// The reason why a connection closed. This node initiates the close for the first six variants, and the peer causes all
 /// other variants.
@@ -30,6 +30,21 @@ pub(crate) enum CloseReason {
     Request(#[from] RequestError),
     #[error(transparent)]
     Io(#[from] std::io::Error),
+}
+
+impl CloseReason {
+    /// Converts the result of [`klamm_io::Stream::closed`].
+    pub(super) fn from_closed(closed: std::io::Result<()>) -> Self {
+        closed.map_or_else(Self::Io, |()| Self::ByPeer)
+    }
+
+    pub(super) fn to_end(&self) -> ConnectionEnd {
+        match self {
+            Self::ByPeer => ConnectionEnd::ClosedByPeer,
+            Self::Io(_) => ConnectionEnd::Broken,
+            _ => ConnectionEnd::ClosedLocally,
+        }
+    }
 }
 
 pub(super) fn log_close(reason: &CloseReason, client: &Client, failure_log: &FailureLog) {

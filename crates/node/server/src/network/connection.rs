@@ -97,8 +97,7 @@ impl Connection {
     ) -> Pin<Box<impl Future<Output = CloseReason>>> {
         Box::pin(async move {
             let reason = self.serve_requests(&tasks).await;
-            let is_by_peer = matches!(reason, CloseReason::ByPeer | CloseReason::Io(_));
-            self.apis.on_connection_closed(&self.client, is_by_peer);
+            self.apis.on_connection_closed(&self.client, reason.to_end());
             log_close(&reason, &self.client, &failure_log);
             reason
         })
@@ -203,7 +202,7 @@ impl Connection {
         tokio::select! {
             biased;
             reservation = self.memory.reserve_response(bytes) => Ok(reservation),
-            () = self.stream.closed() => Err(CloseReason::ByPeer),
+            closed = self.stream.closed() => Err(CloseReason::from_closed(closed)),
             reason = deadlines.closing.as_mut() => Err(reason),
         }
     }
@@ -299,7 +298,7 @@ impl Connection {
                     replied = measure_polls(stopwatch.as_deref_mut(), reply.write_to(&mut self.outgoing)) => replied?,
                     reason = deadlines.closing.as_mut() => return Err(reason),
                     // Detect immediately if another node crashes while its fetch is waiting.
-                    () = self.stream.closed(), if is_replication => return Err(CloseReason::ByPeer),
+                    closed = self.stream.closed(), if is_replication => return Err(CloseReason::from_closed(closed)),
                     // Release the buffers during a long wait, because most consumers spend most of their time waiting.
                     () = deadlines.quiet.elapsed(), if has_buffer => { self.release_buffers(); continue }
                 };
@@ -374,7 +373,7 @@ impl Connection {
                 reason = deadlines.closing.as_mut() => return Err(reason),
                 // Stop muting when the peer closes the connection, and still serve the requests that the peer has already
                 // sent.
-                () = self.stream.closed() => return Ok(()),
+                _ = self.stream.closed() => return Ok(()),
             }
             deadlines.progress.record();
             remaining -= part;

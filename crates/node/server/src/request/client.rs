@@ -43,6 +43,14 @@ pub(crate) struct ClientSoftware {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ConnectionId(u64);
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ConnectionEnd {
+    ClosedLocally,
+    ClosedByPeer,
+    /// A reset or another I/O error ended the connection.
+    Broken,
+}
+
 impl ConnectionId {
     pub(crate) fn new() -> Self {
         static NEXT: AtomicU64 = AtomicU64::new(0);

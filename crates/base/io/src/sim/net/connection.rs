@@ -58,6 +58,8 @@ struct Pipe {
     end: Option<Instant>,
     /// The time at which the reader sees the connection reset.
     reset: Option<Instant>,
+    /// Whether the reader sees EOF instead of that reset, because the writer's process has exited.
+    has_writer_exited: bool,
     /// The time at which the reader's dead peer timeout expires, unless packets pass in both directions before then.
     expiry: Option<Instant>,
     /// Delivery is suspended by a network partition.
@@ -125,7 +127,11 @@ impl Connection {
             return Ok(pipe.expiry.map_or(Arrival::Pending, Arrival::At));
         }
         if pipe.reset.is_some_and(|due| due <= now) {
-            return Err(ErrorKind::ConnectionReset.into());
+            return if pipe.has_writer_exited {
+                Ok(Arrival::End)
+            } else {
+                Err(ErrorKind::ConnectionReset.into())
+            };
         }
         let mut next = pipe.reset.into_iter().chain(pipe.expiry).min();
         if !pipe.is_powered_off {
@@ -241,6 +247,31 @@ impl Connection {
             wake(&mut pipe.reader);
             wake(&mut pipe.writer);
         }
+    }
+
+    /// Closes the socket of a process that has exited. As in TCP, the peer reads EOF unless the socket has unread data.
+    pub(super) fn close_after_exit(&self, side: Side) {
+        let mut pipes = self.pipes.lock();
+        let received = pipes[side.other() as usize].segments.front();
+        let has_unread_data = received.is_some_and(|(due, _)| *due <= Instant::now());
+        let pipe = &mut pipes[side as usize];
+        pipe.has_writer_exited |= pipe.reset.is_none() && !has_unread_data;
+        drop(pipes);
+        self.reset();
+    }
+
+    /// Resets the connection for `side`, and silences it for the other side.
+    pub(super) fn reset_one_side(&self, side: Side) {
+        self.power_off();
+        let pipe = &mut self.pipes.lock()[side.other() as usize];
+        pipe.reset.get_or_insert(Instant::now());
+        wake(&mut pipe.reader);
+    }
+
+    pub(super) fn side_of(&self, host: IpAddr) -> Option<Side> {
+        [Side::Client, Side::Server]
+            .into_iter()
+            .find(|side| self.address(*side).ip() == host)
     }
 
     pub(super) fn power_off(&self) {

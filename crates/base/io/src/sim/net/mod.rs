@@ -180,6 +180,17 @@ impl SimNet {
         });
     }
 
+    /// Simulates a firewall that answers every packet from `sender` to `target` with a reset, of which `target` sees nothing.
+    pub fn reject_packets(&self, sender: IpAddr, target: IpAddr) {
+        self.0.trace.record("reject", &[trace_id(sender), trace_id(target)]);
+        self.0.state.lock().refused.extend([(sender, target), (target, sender)]);
+        self.for_each(|connection| {
+            if let Some(side) = connection.side_of(sender).filter(|_| connection.touches(target)) {
+                connection.reset_one_side(side);
+            }
+        });
+    }
+
     /// Simulates an MTU mismatch between two different hosts: a connection goes silent at its first large write.
     pub fn lose_large_packets(&self, one: IpAddr, other: IpAddr) {
         self.0.trace.record("mtu", &[trace_id(one), trace_id(other)]);
@@ -223,13 +234,13 @@ impl SimNet {
         });
     }
 
-    /// Simulates a process crash on `host`: resets its connections and refuses new ones.
+    /// Simulates a process crash on `host`: closes its connections and refuses new ones.
     pub fn kill(&self, host: IpAddr) {
         self.0.trace.record("kill", &[trace_id(host)]);
         self.close_listeners(host);
         self.for_each(|connection| {
-            if connection.touches(host) {
-                connection.reset();
+            if let Some(side) = connection.side_of(host) {
+                connection.close_after_exit(side);
             }
         });
     }

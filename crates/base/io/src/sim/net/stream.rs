@@ -91,12 +91,13 @@ impl SimReadHalf {
 
 impl SimStream {
     /// Returns `Ready` once the peer has closed the connection and no unread data precedes the close.
-    pub(crate) fn poll_closed(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    pub(crate) fn poll_closed(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = &mut self.read;
         loop {
             let end = &this.end;
             match end.connection.read(end.side, &mut ReadBuf::new(&mut []), cx.waker()) {
-                Ok(Arrival::End) | Err(_) => return Poll::Ready(()),
+                Ok(Arrival::End) => return Poll::Ready(Ok(())),
+                Err(error) => return Poll::Ready(Err(error)),
                 Ok(Arrival::At(due)) => ready!(this.poll_timer(due, cx)),
                 Ok(Arrival::Bytes | Arrival::Pending) => return Poll::Pending,
             }

@@ -61,6 +61,7 @@ pub(crate) fn quorum_with_leader() -> QuorumStatus {
         // A broker that is configured with only bootstrap servers knows no voters.
         voters: Arc::default(),
         unreachable: Arc::default(),
+        close_times: klamm_quorum::CloseTimes::default(),
         last_peer_error: None,
         hold: None,
         disk_blocked_since: None,
