@@ -118,7 +118,8 @@ fn every_test_listed_in_differences_from_kafka_exists() {
         }
     }
     let page = std::fs::read_to_string(root.join("docs/differences-from-kafka.md")).unwrap();
-    let last_cells = page
+    let (differences, _) = page.split_once("## When acknowledged records can be lost").unwrap();
+    let last_cells = differences
         .lines()
         .filter_map(|row| row.strip_suffix(" |")?.rsplit('|').next());
     let names: Vec<&str> = last_cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).collect();
