@@ -72,7 +72,12 @@ fn compare(history: &PartitionHistory<'_>, read: &FullRead<'_>) -> Result<bool, 
     // record was appended, the later record must be missing too.
     let is_after_gap = |fact: &&&Fact| {
         let is_later = fact.is_acked && fact.offset > first.offset;
-        is_later && first.offset < history.lost_from(first.durability, first.since..fact.until.max(first.since))
+        // A record from before `first` can belong to another replica's tail, which returns if that replica is elected again.
+        let is_in_same_log =
+            || first.since <= fact.until || fact.offset < history.lost_from(fact.durability, fact.since..first.until);
+        is_later
+            && is_in_same_log()
+            && first.offset < history.lost_from(first.durability, first.since..fact.until.max(first.since))
     };
     match present.iter().find(is_after_gap) {
         Some(survivor) => Err(format!(

@@ -215,6 +215,22 @@ fn lost_records_must_form_a_tail() {
 }
 
 #[test]
+fn the_acks_1_tail_of_an_earlier_leader_may_replace_that_of_a_later_one() {
+    let acked = |values: &[ValueId]| Observation::Acked {
+        values: values.to_vec(),
+        base_offset: 0,
+        acks: Acks::Leader,
+    };
+    Script::new(&topic(false, 1), &[1, 2])
+        .record_from(1, acked(&[0, 1]))
+        .elect(&[2, 1])
+        .record_from(2, acked(&[2]))
+        .elect(&[1, 2])
+        .full_read(0, 2, &[(0, 0), (1, 1)])
+        .check(&[]);
+}
+
+#[test]
 fn offsets_and_values_map_one_to_one() {
     let two_values = || script().poll(0, &[(0, 0)]);
     two_values().poll(0, &[(0, 1)]).check(&["inconsistent offsets"]);
