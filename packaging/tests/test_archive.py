@@ -19,6 +19,15 @@ from harness import (
 )
 
 LOADERS = {"x86_64": "ld-linux-x86-64.so.2", "aarch64": "ld-linux-aarch64.so.1"}
+CODE_BYTES_MAX = 55_000_000
+
+
+def test_the_code_stays_within_its_size(tmp_path: Path) -> None:
+    archive = PACKAGES / f"klamm-{VERSION}-linux-{MACHINE}.tar.gz"
+    run("tar", "--extract", "--strip-components=1", "--file", archive, "--directory", tmp_path)
+    sections = run("size", "--format=sysv", tmp_path / "bin/klamm").stdout.splitlines()
+    code_bytes = sum(int(line.split()[1]) for line in sections if line.startswith(".text"))
+    assert 0 < code_bytes <= CODE_BYTES_MAX, "find the largest instantiations with `nm --size-sort --demangle`"
 
 
 def test_the_documented_installation_serves_a_client(clean_root: Container) -> None:
