@@ -1,6 +1,7 @@
 //! The values of all keys of one resource. Configured values are parsed and validated; the rest have their defaults.
 
-use std::collections::BTreeMap;
+use foldhash::fast::FixedState;
+use indexmap::IndexMap;
 
 use crate::definition::{Definition, Key};
 use crate::error::ConfigErrors;
@@ -11,14 +12,15 @@ use crate::value::{ConfigValue, Value};
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConfigValues {
     scope: Scope,
-    values: BTreeMap<&'static str, Option<Value>>,
+    /// In the order of the names. It is hashed because every fetch looks up several keys.
+    values: IndexMap<&'static str, Option<Value>, FixedState>,
 }
 
 impl ConfigValues {
     /// Parses the text that `look_up` returns for each key. If `look_up` returns `None`, the key's default is used. On
     /// failure, the errors of all keys are returned.
     pub fn parse<'a>(scope: Scope, look_up: impl Fn(&Definition) -> Option<&'a str>) -> Result<Self, ConfigErrors> {
-        let mut values = BTreeMap::new();
+        let mut values = IndexMap::with_capacity_and_hasher(scope.definitions().len(), FixedState::default());
         let mut errors = Vec::new();
         for (name, definition) in scope.definitions() {
             match definition.parse(look_up(definition)) {

@@ -123,14 +123,18 @@ impl<E: IndexEntry> IndexFile<E> {
         })
     }
 
-    /// Like [`Self::snapshot`], but opens no file.
-    pub(crate) fn share(&self) -> Self {
+    /// Like [`Self::snapshot`], but opens no file. Reuses the unchanged parts of a `previous` result.
+    pub(crate) fn share(&self, previous: Option<Self>) -> Self {
+        let (file, pending) = previous
+            .map(|previous| (previous.file, previous.pending))
+            .unwrap_or_default();
+        let pending = pending.filter(|pending| std::ptr::eq(&**pending, self.pending()));
         Self {
             file: match self.written {
                 0 => FileSlot::default(),
-                _ => self.file.share(),
+                _ => self.file.share(file),
             },
-            pending: self.pending.clone(),
+            pending: pending.or_else(|| self.pending.clone()),
             ..*self
         }
     }

@@ -116,6 +116,14 @@ impl Default for OpenFiles {
     }
 }
 
+/// Returns a handle to `source`. Reusing `previous` avoids a cache miss for the reference count in every append.
+pub(crate) fn share_again<T>(source: &Arc<T>, previous: OnceLock<Arc<T>>) -> OnceLock<Arc<T>> {
+    match previous.get() {
+        Some(handle) if Arc::ptr_eq(handle, source) => previous,
+        _ => OnceLock::from(source.clone()),
+    }
+}
+
 impl FileSlot {
     /// Returns the file, opening it if necessary.
     pub(crate) fn get(&self, files: &OpenFiles, open: impl FnOnce() -> Result<FileHandle>) -> Result<FileHandle> {
@@ -145,9 +153,9 @@ impl FileSlot {
         })))
     }
 
-    /// Returns a second handle to this slot, so that both use the same open file.
-    pub(crate) fn share(&self) -> Self {
-        Self(OnceLock::from(self.0.get_or_init(Arc::default).clone()))
+    /// Returns a second handle to this slot, so that both use the same open file. Takes `previous` if that is one already.
+    pub(crate) fn share(&self, previous: Self) -> Self {
+        Self(share_again(self.0.get_or_init(Arc::default), previous.0))
     }
 
     /// Returns whether the file is open and `range` is in the page cache.

@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 
 use klamm_types::{Offset, Timestamp};
 
+use crate::open_files::share_again;
 use crate::segment::BatchLocation;
 use crate::tail_cache::{SegmentTail, TailCache};
 
@@ -62,7 +63,8 @@ impl RecentBatches {
         self.batches.clone_from(&source.batches);
         self.first_offset = source.first_offset;
         if !source.batches.is_empty() {
-            self.tail = OnceLock::from(source.tail(cache));
+            let tail = source.tail.get_or_init(|| SegmentTail::new(cache));
+            self.tail = share_again(tail, std::mem::take(&mut self.tail));
         }
     }
 

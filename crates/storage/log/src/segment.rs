@@ -24,7 +24,7 @@ use crate::file_name::{FileKind, FileName};
 use crate::index_builder::IndexBuilder;
 use crate::log_config::LogConfig;
 use crate::offset_index::OffsetIndex;
-use crate::open_files::FileSlot;
+use crate::open_files::{FileSlot, share_again};
 use crate::partition_dir::PartitionDir;
 use crate::read_ahead::ReadAhead;
 use crate::time_index::{TimeIndex, TimestampOffset};
@@ -297,34 +297,35 @@ impl Segment {
             max_timestamp: OnceLock::new(),
             first_timestamp: OnceLock::new(),
             corrupt_from: AtomicU32::new(self.intact_end()),
-            read_ahead: OnceLock::from(self.read_ahead()),
+            read_ahead: OnceLock::from(self.read_ahead().clone()),
             ..*self
         })
     }
 
     /// Updates this read-only copy to the state of `source`, whose open files it shares. Makes no system call.
     pub(crate) fn follow(&mut self, source: &Self) {
+        let (offsets, times) = self.indexes.take().map(|own| (own.offsets, own.times)).unzip();
         let indexes = source.indexes.get().map(|indexes| Indexes {
-            offsets: indexes.offsets.share(),
-            times: indexes.times.share(),
+            offsets: indexes.offsets.share(offsets),
+            times: indexes.times.share(times),
         });
         let mut transactions = std::mem::replace(&mut self.transactions, TransactionIndex::new(source.base_offset, 0));
         transactions.follow(&source.transactions);
         *self = Self {
-            file: source.file.share(),
+            file: source.file.share(std::mem::take(&mut self.file)),
             indexes: indexes.map_or_else(OnceLock::new, OnceLock::from),
             opening: Mutex::default(),
             transactions,
             max_timestamp: source.max_timestamp.clone(),
             first_timestamp: source.first_timestamp.clone(),
             corrupt_from: AtomicU32::new(source.intact_end()),
-            read_ahead: OnceLock::from(source.read_ahead()),
+            read_ahead: share_again(source.read_ahead(), std::mem::take(&mut self.read_ahead)),
             ..*source
         };
     }
 
-    pub(crate) fn read_ahead(&self) -> Arc<ReadAhead> {
-        self.read_ahead.get_or_init(Arc::default).clone()
+    pub(crate) fn read_ahead(&self) -> &Arc<ReadAhead> {
+        self.read_ahead.get_or_init(Arc::default)
     }
 
     /// The offset after the last batch.

@@ -367,7 +367,7 @@ fn region_from(
         tail: None,
         len,
         layout_version: request.layout_version,
-        read_ahead: (!is_just_written).then(|| segment.read_ahead()),
+        read_ahead: (!is_just_written).then(|| segment.read_ahead().clone()),
     };
     let region_end = region.position + u64::from(len);
     let info = ReadInfo {
