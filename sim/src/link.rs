@@ -35,7 +35,7 @@ pub enum KeyType {
     Transaction = 1,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Link {
     io: Io,
     name: Arc<str>,
@@ -65,6 +65,14 @@ impl Link {
             leaders: BTreeMap::new(),
             coordinators: BTreeMap::new(),
             last_responder: NodeId::NONE,
+        }
+    }
+
+    /// Returns a link that shares the open connections, for a concurrent request. The history treats it as another client.
+    pub fn fork(&self, number: u64) -> Self {
+        Self {
+            name: format!("{}/{number}", self.name).into(),
+            ..self.clone()
         }
     }
 

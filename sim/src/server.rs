@@ -310,7 +310,7 @@ impl Server {
         self.world
             .verdict
             .trace(|| format!("{} starts: {started:?}", self.member.host));
-        self.check_panics();
+        self.inspect_process();
         started
     }
 
@@ -319,7 +319,7 @@ impl Server {
         self.world
             .verdict
             .trace(|| format!("{} stops: {stop_kind:?}", self.member.host));
-        self.check_panics();
+        self.inspect_process();
         if let Some(observer) = self.observer.take() {
             observer.abort();
         }
@@ -424,7 +424,10 @@ impl Server {
         })
     }
 
-    fn check_panics(&self) {
+    fn inspect_process(&self) {
+        self.world
+            .counters
+            .add(Coverage::FetchBatched, self.counter("klamm_fetch_batched_total"));
         let panics = self.host.io().tasks.panics();
         if panics > 0 {
             self.world

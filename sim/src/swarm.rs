@@ -147,6 +147,10 @@ impl Swarm {
         let operations = Operations::draw(&random.fork("operations"), &swarm.members, swarm.has_dynamic_voters);
         swarm.operations = operations;
         operations.adapt(&mut swarm);
+        if random.fork("batching").one_in(2) {
+            // The clients are too slow to keep a fetch session busy at the default interval.
+            swarm.set("klamm.fetch.batch.interval.us", "40000");
+        }
         if operations.tiering {
             crate::tiering::adapt(&mut swarm, &random.fork("tiering"));
         }

@@ -1,7 +1,10 @@
 //! A non-idempotent producer that sends each batch once, with a random `acks` setting and no retries.
 
-use klamm_io::Random;
+use std::time::Duration;
+
+use futures_util::future::join_all;
 use klamm_io::sim::SimRandom;
+use klamm_io::{Random, time};
 
 use super::produce::{self, ACKS_ALL, Batch, ProduceOutcome};
 use super::{pick, think};
@@ -30,6 +33,7 @@ pub async fn run(world: World, mut link: Link, random: SimRandom) {
             0 => drop(producer.send_enclosed().await),
             1 => drop(producer.send(0).await),
             2 | 3 => drop(producer.send(1).await),
+            4 => drop(producer.send_pipelined().await),
             _ => drop(producer.send(ACKS_ALL).await),
         }
     }
@@ -46,6 +50,17 @@ struct Producer<'a> {
 impl Producer<'_> {
     /// Sends one batch. Returns the values that were sent, or `None` if the batch needs an acknowledgement and got none.
     async fn send(&mut self, acks: i16) -> Option<Vec<ValueId>> {
+        let (values, outcome) = self.send_batch(acks).await;
+        match outcome {
+            ProduceOutcome::Acked { .. } => self.world.counters.hit(Coverage::Acked),
+            ProduceOutcome::Unknown(Some(_)) if acks == 0 => return Some(Vec::new()),
+            ProduceOutcome::Unknown(None) if acks == 0 => self.world.counters.hit(Coverage::SentWithoutAcks),
+            ProduceOutcome::Rejected(_) | ProduceOutcome::Unknown(_) => return None,
+        }
+        Some(values)
+    }
+
+    async fn send_batch(&mut self, acks: i16) -> (Vec<ValueId>, ProduceOutcome) {
         let Self {
             world,
             random,
@@ -58,13 +73,53 @@ impl Producer<'_> {
         let call = world.history.call();
         let outcome = produce::call(world, self.link, &self.topic, partition, &batch, acks, random).await;
         produce::record_outcome(world, self.link, key, call, &values, acks, outcome);
-        match outcome {
-            ProduceOutcome::Acked { .. } => world.counters.hit(Coverage::Acked),
-            ProduceOutcome::Unknown(Some(_)) if acks == 0 => return Some(Vec::new()),
-            ProduceOutcome::Unknown(None) if acks == 0 => world.counters.hit(Coverage::SentWithoutAcks),
-            ProduceOutcome::Rejected(_) | ProduceOutcome::Unknown(_) => return None,
+        (values, outcome)
+    }
+
+    /// Sends several batches on one connection without waiting for their responses, and checks that they keep their order.
+    async fn send_pipelined(&mut self) -> Option<()> {
+        let Self {
+            world,
+            random,
+            partition,
+            ..
+        } = *self;
+        let key = world.history.open(&self.topic, partition);
+        let call = world.history.call();
+        self.send(ACKS_ALL).await?;
+        let node = self.link.last_responder();
+        let connection = self.link.connection(node)?;
+        let sends = (0..random.between(2, 5)).map(|number| {
+            let mut link = self.link.fork(number);
+            let topic = self.topic.clone();
+            async move {
+                time::sleep(Duration::from_millis(number)).await;
+                let acks = if random.one_in(5) { 1 } else { ACKS_ALL };
+                let mut producer = Producer {
+                    world,
+                    link: &mut link,
+                    random,
+                    topic,
+                    partition,
+                };
+                match producer.send_batch(acks).await {
+                    (_, ProduceOutcome::Acked { base_offset }) => Some(base_offset),
+                    _ => None,
+                }
+            }
+        });
+        let offsets: Vec<i64> = join_all(sends).await.into_iter().flatten().collect();
+        world
+            .counters
+            .add(Coverage::Pipelined, offsets.len().saturating_sub(1) as u64);
+        if !offsets.is_sorted() && !connection.is_closed() && world.history.has_led_since(key, node, call) {
+            let message = format!(
+                "{}-{partition}: pipelined batches got the offsets {offsets:?}",
+                self.topic.name
+            );
+            world.verdict.report("order", message);
         }
-        Some(values)
+        Some(())
     }
 
     /// Sends an `acks=0` batch between two acknowledged ones. Returns `None` unless all three used one connection.

@@ -17,6 +17,7 @@ pub mod metrics;
 pub mod net;
 mod network_threads;
 pub mod object_store;
+mod placement;
 pub mod platform;
 mod poll_coalescing;
 mod process_environment;
@@ -53,6 +54,7 @@ pub use net::{
     ReservedAddress, Stream,
 };
 pub use network_threads::NetworkThreads;
+pub use placement::Placement;
 pub use process_environment::{JvmOption, ProcessEnvironment};
 pub use random::Random;
 pub use rate_window::RateWindow;

@@ -1,4 +1,4 @@
-//! The network threads. Each has its own runtime, so that a connection never moves between threads.
+//! The network threads. Each has its own runtime, so a connection changes its thread only through its [`crate::Placement`].
 //!
 //! Each thread's tasks form a child scope of the pool's scope. A busy thread sleeps briefly between socket polls (see
 //! docs/decisions/0008). A thread runs as long as its pool, because a request may start a task that outlives its connection.
@@ -19,6 +19,7 @@ use crate::idle_clock::{IdleClock, IdleTime};
 use crate::metrics::{Counter, Metrics};
 use crate::net::SocketSet;
 use crate::platform::set_time_slice;
+use crate::real::allocator::with_block_cache;
 use crate::real::exhaustion::{LogExhaustion, log_spawn_failure};
 use crate::tasks::{TaskHandle, TaskKind, TaskOutput, Tasks};
 use crate::thread_handle::ThreadHandle;
@@ -125,6 +126,15 @@ impl NetworkThreads {
             .collect()
     }
 
+    /// Returns the recent busy share of the first thread, and the sum of those of all threads.
+    pub(crate) fn busy_ratios(&self) -> (f64, f64) {
+        let threads = self.threads.read();
+        (
+            threads[0].busy_ratio(),
+            threads.iter().map(NetworkThread::busy_ratio).sum(),
+        )
+    }
+
     /// Returns whether thread `index` receives new connections or still has some.
     pub fn is_in_use(&self, index: usize) -> bool {
         index < self.usable_count() || !self.thread(index).sockets.is_empty()
@@ -200,8 +210,12 @@ impl NetworkThread {
     fn load(&self) -> ThreadLoad {
         ThreadLoad {
             tasks: self.tasks.count(),
-            busy_ratio: self.os_thread.as_ref().map_or(0.0, |thread| thread.idle.load()),
+            busy_ratio: self.busy_ratio(),
         }
+    }
+
+    fn busy_ratio(&self) -> f64 {
+        self.os_thread.as_ref().map_or(0.0, |thread| thread.idle.load())
     }
 
     fn start(name: String, time_slice: Duration, tasks: Tasks, pauses: Counter) -> io::Result<Self> {
@@ -218,7 +232,7 @@ impl NetworkThread {
         let thread = log_spawn_failure(thread.spawn(move || {
             // If setting the time slice is unsupported or not permitted, the thread keeps the default time slice.
             let _ = set_time_slice(time_slice);
-            runtime.run_until(stopped);
+            with_block_cache(|| runtime.run_until(stopped));
             drop(runtime);
             drop(exit);
         }))?;

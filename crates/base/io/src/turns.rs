@@ -36,8 +36,8 @@ struct Turns {
     arrivals: Cell<u32>,
     connections: Cell<u32>,
     window: Cell<u32>,
-    /// The start of the window, and the thread's CPU time at that point.
-    started_at: Cell<Option<(Instant, Duration)>>,
+    /// The start of the window, and the thread's CPU time at that point if it was measured.
+    started_at: Cell<Option<(Instant, Option<Duration>)>>,
     pause: Cell<Duration>,
     /// The time of the last replication request on this thread.
     replicated_at: Cell<Option<Instant>>,
@@ -194,20 +194,22 @@ impl Turns {
         if elapsed.is_some_and(|elapsed| elapsed < WINDOW_MIN) {
             return;
         }
-        let cpu_time = cpu_time();
-        let window = Window {
+        let replicated_at = self.replicated_at.get();
+        let replicates = replicated_at.is_some_and(|at| now.saturating_duration_since(at) < REPLICATION_IDLE_TIME);
+        let is_pausing = !self.pause.get().is_zero();
+        let mut window = Window {
             elapsed: elapsed.unwrap_or_default(),
-            busy: self
-                .started_at
-                .get()
-                .map_or(Duration::ZERO, |(_, before)| cpu_time.saturating_sub(before)),
+            busy: elapsed.unwrap_or_default(),
             arrivals: self.arrivals.take(),
             connections: self.connections.take(),
         };
-        let replicated_at = self.replicated_at.get();
-        let replicates = replicated_at.is_some_and(|at| now.saturating_duration_since(at) < REPLICATION_IDLE_TIME);
-        let pause = window.pause(!self.pause.get().is_zero());
-        self.pause.set(if replicates { Duration::ZERO } else { pause });
+        // Reading the CPU time is a system call, so skip it if not even a fully busy thread would pause.
+        let cpu_time = (!replicates && !window.pause(true).is_zero()).then(cpu_time);
+        let before = self.started_at.get().and_then(|(_, before)| before);
+        window.busy = cpu_time
+            .zip(before)
+            .map_or(Duration::ZERO, |(after, before)| after.saturating_sub(before));
+        self.pause.set(window.pause(is_pausing));
         self.started_at.set(Some((now, cpu_time)));
         self.window.set(self.window.get().wrapping_add(1));
     }

@@ -8,6 +8,7 @@
 //! modules form no import cycle.
 
 mod assignments;
+mod batch_schedule;
 mod closing;
 mod cluster;
 mod context;
@@ -21,6 +22,7 @@ mod disk_guard;
 mod disk_health;
 mod epoch_query;
 mod failures;
+mod fetch_batching;
 mod fetcher;
 mod fetcher_table;
 mod follower_contacts;
@@ -40,6 +42,7 @@ mod opening;
 mod partition;
 mod readiness;
 mod reading;
+mod ready_queue;
 mod remote_tier;
 mod removed_replica;
 mod replica_manager;
@@ -53,9 +56,11 @@ mod wake_batch;
 mod write_backlog;
 
 pub use assignments::NewPartitions;
+pub use batch_schedule::{BatchSchedule, OpenBatch};
 pub use copy_budget::{CopyBudget, Ticket};
 pub use directory::Directory;
 pub use disk_failover::{DiskFailover, FailoverActions};
+pub use fetch_batching::ProducerAppend;
 pub use fetcher::session::{FetcherSession, SessionRequest};
 pub use follower_monitor::FollowerMonitor;
 pub use isr::{FetchDecision, IsrTracker};
@@ -72,9 +77,10 @@ pub use partition::{
 };
 pub use readiness::{Leadership, Readiness};
 pub use reading::{MultiRead, ReadLimits};
+pub use ready_queue::ReadyQueue;
 pub use remote_tier::{
     RemoteError, RemoteRead, RemoteRecords, RemoteTier, RemoteUsage, SearchFuture, StateQuery, TimeQuery,
 };
 pub use replica_manager::ReplicaManager;
-pub use waiting::{Event, Events, Interest, ParkGuard, ReadyQueue, WaitQueue, Wake};
+pub use waiting::{Event, Events, Interest, ParkGuard, WaitQueue, Wake};
 pub use wake_batch::batch_fetch_wakeups;

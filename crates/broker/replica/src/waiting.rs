@@ -19,7 +19,8 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::wake_batch::wake_session;
+use crate::ready_queue::ReadyQueue;
+use crate::wake_batch::{current_append, wake_session};
 
 /// An event on a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,18 +54,6 @@ pub struct Interest {
     urgent: Events,
     /// Events that the next response must reflect, but that do not wake a waiting request.
     deferred: Events,
-}
-
-/// The slot numbers of a fetch session's partitions that had an event. All clones share the same queue.
-///
-/// The queue holds at most two entries per subscription, and a session takes the entries before it subscribes again.
-#[derive(Clone, Debug, Default)]
-pub struct ReadyQueue(Arc<ReadySlots>);
-
-#[derive(Debug, Default)]
-struct ReadySlots {
-    notify: Notify,
-    slots: Mutex<Vec<u32>>,
 }
 
 /// Wakes one parked request. A wakeup that arrives while the request is checking is not lost.
@@ -107,6 +96,8 @@ struct Entry {
     slot: u32,
     events: Events,
     state: WakeState,
+    /// Whether the session holds an append to this partition. The subscription then continues, so that it sees the next one.
+    is_held: bool,
 }
 
 #[derive(Debug)]
@@ -189,27 +180,6 @@ impl Interest {
         urgent: Events::OF_FOLLOWER,
         deferred: Events::of(&[Event::HighWatermark, Event::FetchSuperseded]),
     };
-}
-
-impl ReadyQueue {
-    pub(crate) fn is_same(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.0, &other.0)
-    }
-
-    /// Takes the slots that had events since the last call. A slot may occur more than once.
-    pub fn take(&self) -> Vec<u32> {
-        std::mem::take(&mut *self.0.slots.lock())
-    }
-
-    /// Waits for the first urgent event since the last call, or returns immediately if one has occurred.
-    pub async fn woken(&self) {
-        self.0.notify.notified().await;
-    }
-
-    /// Wakes the request that has waited longest. If no request is waiting, the next request to wait returns immediately.
-    pub fn wake(&self) {
-        self.0.notify.notify_one();
-    }
 }
 
 impl Default for Wake {
@@ -382,12 +352,17 @@ impl Entry {
             Waiter::Request(wake) => wake.wake_at(self.slot),
             Waiter::Queue(queue) if events.overlap(Event::Role.into()) => queue.wake(events),
             Waiter::Queue(queue) => queue.wake_another(),
-            Waiter::Session(ready, urgent) => {
-                ready.0.slots.lock().push(self.slot);
-                if urgent.overlap(events) {
+            Waiter::Session(ready, urgent) if urgent.overlap(events) => {
+                let is_plain_append = !events.overlap(Events::of(&[Event::Start, Event::Role]));
+                let append = current_append(*urgent == Events::OF_FOLLOWER).filter(|_| is_plain_append);
+                self.is_held = ready.push_urgent(self.slot, append, self.is_held);
+                if !self.is_held {
                     wake_session(ready);
-                    return false;
                 }
+                return self.is_held;
+            }
+            Waiter::Session(ready, urgent) => {
+                ready.push_deferred(self.slot);
                 self.events = *urgent;
             }
         }
@@ -420,6 +395,7 @@ impl ParkGuard {
             slot: u32::try_from(slot).expect("a request must have fewer than 2^32 partitions"),
             events,
             state: WakeState::Idle,
+            is_held: false,
         });
         Self { on, number }
     }

@@ -15,7 +15,7 @@ pub(crate) fn encode<R: Request>(
     correlation: i32,
 ) -> Result<Vec<u8>, ClientError> {
     let error = |error| ClientError::Encode { api: R::KEY, error };
-    let mut e = Encoder::new();
+    let mut e = Encoder::with_capacity(512);
     e.i32(0);
     encode_request_header(&mut e, R::KEY, version, correlation, Some(client_id)).map_err(error)?;
     request.encode(&mut e, version).map_err(error)?;

@@ -45,8 +45,13 @@ pub(crate) fn with_log_dirs<F: Future<Output = ()>>(
 
 /// Runs a test against a cluster whose nodes have these additional properties.
 pub(crate) fn with_properties<F: Future<Output = ()>>(extra: &'static str, test: impl FnOnce(SimulatedCluster) -> F) {
+    with_node_properties([extra; 3], test);
+}
+
+/// Like [`with_properties`], with different properties for each node.
+pub(crate) fn with_node_properties<F: Future<Output = ()>>(extra: [&str; 3], test: impl FnOnce(SimulatedCluster) -> F) {
     sim::run(1, |simulation| async move {
-        test(SimulatedCluster::start(&simulation, &["/log"], [extra; 3]).await).await
+        test(SimulatedCluster::start(&simulation, &["/log"], extra).await).await
     });
 }
 
@@ -54,10 +59,7 @@ pub(crate) fn with_properties<F: Future<Output = ()>>(extra: &'static str, test:
 pub(crate) fn with_one_controller<F: Future<Output = ()>>(extra: &str, test: impl FnOnce(SimulatedCluster) -> F) {
     let first = format!("controller.quorum.voters=1@n1:9093\n{extra}");
     let [second, third] = [2, 3].map(|id| format!("process.roles=broker\nlisteners=PLAINTEXT://n{id}:9092\n{first}"));
-    sim::run(1, |simulation| async move {
-        let extra = [first.as_str(), second.as_str(), third.as_str()];
-        test(SimulatedCluster::start(&simulation, &["/log"], extra).await).await
-    });
+    with_node_properties([&first, &second, &third], test);
 }
 
 impl SimulatedCluster {

@@ -13,6 +13,7 @@ mod network_faults;
 mod new_topics;
 mod producer_perf_test;
 mod reassign_partitions;
+mod replication_costs;
 mod scrubbing;
 mod self_healing;
 mod share_coordinators;

@@ -19,6 +19,7 @@ mod list_offsets;
 mod memory_limits;
 mod metrics;
 mod node;
+mod pipelining;
 mod produce;
 mod producer_limit;
 mod quotas;

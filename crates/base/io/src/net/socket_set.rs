@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::{Deref, DerefMut};
-use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -57,6 +57,18 @@ impl SocketSet {
         self.members.lock().descriptors.is_empty()
     }
 
+    fn add(self: &Arc<Self>, descriptor: RawFd, flags: Arc<Flags>) -> Box<Membership> {
+        let mut members = self.members.lock();
+        let id = members.next_id;
+        members.next_id += 1;
+        members.descriptors.insert(id, (descriptor, flags.clone()));
+        Box::new(Membership {
+            set: self.clone(),
+            id,
+            flags,
+        })
+    }
+
     /// Shuts down all open sockets, or only those whose policy prefers it, and returns their number.
     pub(crate) fn shut_down(&self, includes_all: bool) -> usize {
         let mut count = 0;
@@ -103,17 +115,7 @@ impl<S> TrackedSocket<S> {
 
 impl TrackedSocket<std::net::TcpStream> {
     pub(super) fn join(&mut self, set: &Arc<SocketSet>) {
-        let mut members = set.members.lock();
-        let id = members.next_id;
-        members.next_id += 1;
-        let flags = Arc::<Flags>::default();
-        members.descriptors.insert(id, (self.socket.as_raw_fd(), flags.clone()));
-        drop(members);
-        self.membership = Some(Box::new(Membership {
-            set: set.clone(),
-            id,
-            flags,
-        }));
+        self.membership = Some(set.add(self.socket.as_raw_fd(), Arc::default()));
     }
 
     /// Registers the socket with the runtime of the caller.
@@ -134,6 +136,17 @@ impl TrackedSocket<std::net::TcpStream> {
             membership: Some(member),
             socket,
         })
+    }
+}
+
+impl TrackedSocket<tokio::net::TcpStream> {
+    /// Registers the socket with the runtime of the caller, and moves it to `set`. A failure changes nothing.
+    pub(super) fn register_again(&mut self, set: &Arc<SocketSet>) -> io::Result<()> {
+        let socket = tokio::net::TcpStream::from_std(self.socket.as_fd().try_clone_to_owned()?.into())?;
+        let flags = self.membership.as_ref().map(|member| member.flags.clone());
+        let membership = flags.map(|flags| set.add(socket.as_raw_fd(), flags));
+        *self = Self { membership, socket };
+        Ok(())
     }
 }
 

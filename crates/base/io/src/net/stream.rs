@@ -61,6 +61,18 @@ impl Stream {
         }
     }
 
+    fn transport_mut(&mut self) -> &mut Transport {
+        match &mut self.0 {
+            Kind::Plain(transport) => transport,
+            Kind::Tls(stream) => stream.inner_mut(),
+        }
+    }
+
+    /// Lets `thread` poll the socket from now on. A failure changes nothing.
+    pub(crate) fn move_to(&mut self, thread: &crate::ThreadHandle) -> io::Result<()> {
+        self.transport_mut().move_to(thread)
+    }
+
     /// Performs the server side of a TLS handshake and returns the encrypted stream. The caller must apply a timeout.
     ///
     /// # Errors
@@ -167,10 +179,7 @@ impl Stream {
     /// # Errors
     /// If the connection was reset or has timed out.
     pub async fn closed(&mut self) -> io::Result<()> {
-        match &mut self.0 {
-            Kind::Plain(transport) => transport.closed().await,
-            Kind::Tls(stream) => stream.closed().await,
-        }
+        self.transport_mut().closed().await
     }
 
     /// See [`WriteHalf::send`].

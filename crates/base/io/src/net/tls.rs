@@ -182,8 +182,8 @@ impl TlsStream {
         &self.inner
     }
 
-    pub(super) async fn closed(&mut self) -> io::Result<()> {
-        self.inner.closed().await
+    pub(super) fn inner_mut(&mut self) -> &mut Transport {
+        &mut self.inner
     }
 
     pub(super) async fn readable(&mut self) -> io::Result<()> {

@@ -12,6 +12,7 @@ pub struct Trace(Arc<Mutex<TraceState>>);
 struct TraceState {
     hash: u64,
     events: u64,
+    socket_writes: u64,
 }
 
 impl Trace {
@@ -26,6 +27,14 @@ impl Trace {
         }
         state.hash = hash;
         state.events += 1;
+    }
+
+    pub(super) fn count_socket_write(&self) {
+        self.0.lock().socket_writes += 1;
+    }
+
+    pub(super) fn socket_writes(&self) -> u64 {
+        self.0.lock().socket_writes
     }
 
     pub fn hash(&self) -> u64 {

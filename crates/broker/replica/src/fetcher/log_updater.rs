@@ -23,6 +23,8 @@ pub(super) struct LogUpdater<'f> {
 /// The result of processing one partition of a fetch response.
 pub(super) enum Outcome {
     Done,
+    /// All local records are now committed, and the next fetch is unchanged.
+    Committed,
     /// The log was truncated below its checkpointed offsets, so the checkpoints must be rewritten.
     Truncated(PendingTruncation),
     /// The partition must back off before it is fetched again.
@@ -62,6 +64,9 @@ impl LogUpdater<'_> {
             log_start: Offset(data.log_start_offset),
             records: data.records.as_ref().map_or(&[], Records::bytes),
         };
+        if partition.try_commit_fetched(self.id.leader, &fetched, &*self.fetchers.context.io.clock) {
+            return Outcome::Committed;
+        }
         self.fetchers
             .count_fetched(partition, self.id.kind, fetched.records.len() as u64);
         let appended = partition.append_fetched(&fetched, &self.fetchers.context.io.clock);

@@ -5,6 +5,7 @@
 //! A task is notified when a partition starts following its leader, changes leader epoch, or stops following. It exits
 //! when it has no partitions.
 
+mod awaited_commits;
 mod failure;
 mod fetch_size;
 mod leader_check;

@@ -12,6 +12,7 @@ use klamm_protocol::messages::fetch_response::{FetchResponse, PartitionData};
 use klamm_types::{ErrorCode, PartitionId};
 
 use super::Fetchers;
+use super::awaited_commits::AwaitedCommits;
 use super::failure::FetchFailure;
 use super::fetch_size::Received;
 use super::leader_check::LeaderCheck;
@@ -21,7 +22,7 @@ use super::session::{FetcherSession, Replica, ReplicaMap};
 use super::stall_check::StallCheck;
 use crate::context::BrokerContext;
 use crate::fetcher_table::{FetcherId, Inbox};
-use crate::partition::{FetchPosition, FetcherKind, Partition};
+use crate::partition::{FetchPosition, FetcherKind, NextFetch, Partition};
 
 pub(super) struct Fetcher {
     context: Arc<BrokerContext>,
@@ -33,6 +34,7 @@ pub(super) struct Fetcher {
     /// the partition's `paused_until`.
     paused: BTreeSet<(Monotonic, Replica)>,
     session: FetcherSession,
+    awaited_commits: AwaitedCommits,
     /// Present only in a catch-up fetcher.
     pacer: Option<FetchPacer>,
     connection: Option<Connection>,
@@ -72,6 +74,7 @@ impl Fetcher {
             partitions: ReplicaMap::default(),
             paused: BTreeSet::new(),
             session: FetcherSession::new(is_catch_up),
+            awaited_commits: AwaitedCommits::default(),
             connection: None,
             leader_check: LeaderCheck::default(),
             unsynced: Vec::new(),
@@ -261,10 +264,9 @@ impl Fetcher {
     }
 
     /// Updates the partition's fetch position, or drops the partition if it now belongs to another leader or fetcher.
-    fn refresh(&mut self, replica: Replica) {
-        let Some(state) = self.partitions.get_mut(&replica) else {
-            return;
-        };
+    fn refresh(&mut self, replica: Replica) -> Option<NextFetch> {
+        let state = self.partitions.get_mut(&replica)?;
+        self.awaited_commits.remove(replica);
         let is_throttled = self.fetchers.throttles.follower.is_throttled(state.partition.name());
         let next = state.partition.next_fetch(self.id.leader, self.id.kind, is_throttled);
         let (position, owner) = next.map(|next| (next.position, next.fetcher)).unzip();
@@ -273,7 +275,8 @@ impl Fetcher {
             let partition = state.partition.clone();
             self.partitions.swap_remove(&replica);
             self.session.set(replica, None);
-            return self.fetchers.fetch(&partition);
+            self.fetchers.fetch(&partition);
+            return None;
         }
         let may_pause = is_throttled && owner == Some(FetcherKind::Regular) && state.paused_until.is_none();
         if may_pause && self.fetchers.exceeds_throttle(&state.partition) {
@@ -296,16 +299,20 @@ impl Fetcher {
         }
         let is_paused = state.paused_until.is_some();
         self.paused.extend(state.paused_until.map(|until| (until, replica)));
-        if state.partition.owes_group_commit() {
+        if !is_paused && next.is_some_and(|next| next.delays_consumer) {
+            self.awaited_commits.insert(replica, self.context.io.clock.monotonic());
+        }
+        if next.is_some_and(|next| next.owes_group_commit) {
             self.unsynced.push(state.partition.clone());
         }
         if position.is_none() {
             self.partitions.swap_remove(&replica);
         }
         self.session.set(replica, position.filter(|_| !is_paused));
+        next
     }
 
-    fn pause(&mut self, replica: Replica) {
+    fn pause(&mut self, replica: Replica) -> Option<NextFetch> {
         let backoff_max = self.context.config().duration(keys::REPLICA_FETCH_BACKOFF_MS);
         let now = self.context.io.clock.monotonic();
         if let Some(state) = self.partitions.get_mut(&replica) {
@@ -313,7 +320,7 @@ impl Fetcher {
             state.failures += 1;
             state.paused_until = Some(now.plus(backoff));
         }
-        self.refresh(replica);
+        self.refresh(replica)
     }
 
     /// Closes the connection and refreshes all fetch positions for the next connection.
@@ -324,7 +331,9 @@ impl Fetcher {
 
     fn refresh_all(&mut self) {
         let all: Vec<Replica> = self.partitions.keys().copied().collect();
-        all.into_iter().for_each(|replica| self.refresh(replica));
+        for replica in all {
+            self.refresh(replica);
+        }
     }
 
     fn disconnect(&mut self) {
@@ -413,6 +422,7 @@ impl Fetcher {
         let config = self.context.config();
         let next = self.session.next_request(config.get(keys::REPLICA_FETCH_MAX_BYTES));
         let max_wait_ms = super::max_wait::choose(config.get(keys::REPLICA_FETCH_WAIT_MAX_MS), self.next_request_in());
+        let max_wait_ms = max_wait_ms.min(self.awaited_commits.wait_ms_max(|| self.context.io.clock.monotonic()));
         let request = FetchRequest {
             max_wait_ms: if is_first { 0 } else { max_wait_ms },
             min_bytes: config.get(keys::REPLICA_FETCH_MIN_BYTES).min(max_bytes),
@@ -455,27 +465,32 @@ impl Fetcher {
                     self.session.mark_served(replica);
                 }
                 let outcome = self.process_partition(&partition, position, &data).await;
-                has_missed_high_watermark |=
-                    data.error_code == 0 && partition.has_missed_high_watermark(self.id.leader);
-                match outcome {
-                    Outcome::Done | Outcome::Truncated(_) => {
-                        if let Some(state) = self.partitions.get_mut(&replica) {
-                            state.failures = 0;
-                        }
-                        match outcome {
-                            Outcome::Truncated(pending) => truncated.push((replica, pending)),
-                            _ => self.refresh(replica),
-                        }
-                    }
-                    Outcome::Pause => self.pause(replica),
+                if !matches!(outcome, Outcome::Pause)
+                    && let Some(state) = self.partitions.get_mut(&replica)
+                {
+                    state.failures = 0;
                 }
+                let next = match outcome {
+                    Outcome::Done => self.refresh(replica),
+                    Outcome::Pause => self.pause(replica),
+                    Outcome::Committed => {
+                        self.awaited_commits.remove(replica);
+                        None
+                    }
+                    Outcome::Truncated(pending) => {
+                        truncated.push((replica, pending));
+                        None
+                    }
+                };
+                has_missed_high_watermark |=
+                    data.error_code == 0 && next.is_some_and(|next| next.awaits_high_watermark);
             }
         }
         if !truncated.is_empty() {
             self.fetchers.checkpoint_truncations(self.id).await;
             for (replica, pending) in truncated {
                 drop(pending);
-                self.refresh(replica);
+                has_missed_high_watermark |= self.refresh(replica).is_some_and(|next| next.awaits_high_watermark);
             }
         }
         if has_missed_high_watermark {

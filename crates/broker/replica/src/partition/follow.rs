@@ -42,6 +42,12 @@ pub(crate) struct NextFetch {
     pub(crate) is_suspended: bool,
     /// Whether the fetch must wait, because a running truncation may remove records that it would acknowledge.
     pub(crate) awaits_truncation: bool,
+    /// Whether the leader's high watermark is unknown, for example because the follower had to truncate first.
+    pub(crate) awaits_high_watermark: bool,
+    /// Whether the records must be synced before the fetch acknowledges them.
+    pub(crate) owes_group_commit: bool,
+    /// The result of [`Follower::delays_consumer`].
+    pub(crate) delays_consumer: bool,
 }
 
 /// The data for one partition in a fetch response, if the partition has no error.
@@ -70,13 +76,24 @@ impl Partition {
         }
     }
 
-    /// Returns whether this follower ignored the high watermark from `leader` because it had to truncate first. Call it
-    /// after a successful response.
-    pub(crate) fn has_missed_high_watermark(&self, leader: NodeId) -> bool {
-        match &self.state.lock().role {
-            Role::Follower(follower) => follower.leader() == Some(leader) && follower.awaits_high_watermark(),
-            Role::Leader(_) | Role::None => false,
+    /// Applies a result that only commits all records of an in-sync follower, which leaves its next fetch unchanged. Returns
+    /// `false` if the result needs [`Self::append_fetched`] instead.
+    pub(crate) fn try_commit_fetched(&self, leader: NodeId, fetched: &FetchedRecords<'_>, clock: &dyn Clock) -> bool {
+        let position = fetched.position;
+        let is_commit =
+            fetched.records.is_empty() && fetched.diverging.is_none() && fetched.high_watermark == position.offset;
+        if !is_commit || fetched.log_start > position.log_start {
+            return false;
         }
+        let state = self.state.lock();
+        matches!(&state.role, Role::Follower(follower) if follower.is_settled())
+            && !state.has_writes()
+            && state
+                .log
+                .as_ref()
+                .is_some_and(|log| !log.status().has_compaction_gaps && log.status().suspect_offset.is_none())
+            && fetch_position(&state, leader) == Some(position)
+            && matches!(self.apply_offsets(state, fetched, clock), Ok(FollowerStep::Append))
     }
 
     /// Returns the position to fetch from, or `None` unless this replica follows `leader` and has a log.
@@ -97,6 +114,7 @@ impl Partition {
         let mut state = self.state.lock();
         let position = fetch_position(&state, leader)?;
         let has_gaps = state.log.as_ref().is_some_and(|log| log.status().has_compaction_gaps);
+        let owes_group_commit = state.log.as_ref().is_some_and(|log| log.needs_group_commit());
         let awaits_truncation = state.slot.is_rewriting() && super::PendingTruncation::exists_for(self);
         let Role::Follower(follower) = &mut state.role else {
             return None;
@@ -106,6 +124,9 @@ impl Partition {
             fetcher: follower.choose_fetcher(caller, is_throttled, position.offset),
             is_suspended: follower.is_suspended,
             awaits_truncation,
+            awaits_high_watermark: follower.awaits_high_watermark(),
+            owes_group_commit,
+            delays_consumer: follower.delays_consumer(position.offset),
             awaits_reconciliation: has_gaps && follower.could_join_isr_at(position.offset),
         })
     }

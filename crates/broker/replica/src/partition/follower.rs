@@ -4,6 +4,7 @@
 //! It does no I/O, and takes the local log's state as arguments. Each fetch carries the epoch of the follower's last
 //! record, and the response contains either records or the diverging epoch (KIP-595).
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use klamm_io::Monotonic;
@@ -33,6 +34,8 @@ pub struct Follower {
     fetch_limit: Offset,
     /// The time until which a gap cannot hide a tombstone or marker.
     gaps_harmless_until: Monotonic,
+    /// The number of further commits for which this replica counts as having a consumer.
+    consumer_credit: Cell<u8>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -84,6 +87,7 @@ impl Follower {
             fetcher: FetcherKind::Regular,
             fetch_limit: Offset::ZERO,
             gaps_harmless_until: Monotonic(0),
+            consumer_credit: Cell::new(0),
         }
     }
 
@@ -109,6 +113,20 @@ impl Follower {
 
     pub(crate) fn distrust_gaps(&mut self) {
         self.gaps_harmless_until = Monotonic(0);
+    }
+
+    pub(crate) fn record_consumer_read(&self) {
+        self.consumer_credit.set(CONSUMER_CREDIT);
+    }
+
+    /// Returns whether a consumer of this replica waits for the leader to report that local records are committed.
+    pub(crate) fn delays_consumer(&self, own_end: Offset) -> bool {
+        self.consumer_credit.get() > 0 && self.high_watermark < own_end
+    }
+
+    /// Returns whether a new high watermark can change nothing about this replica's next fetch.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.is_in_isr && self.fetcher == FetcherKind::Regular && !self.awaits_high_watermark()
     }
 
     pub(crate) fn set_fetch_limit(&mut self, limit: Offset) {
@@ -174,6 +192,9 @@ impl Follower {
         }
         let Some(leader_epoch_end) = response.diverging else {
             self.must_truncate = false;
+            if response.high_watermark > self.high_watermark {
+                self.consumer_credit.update(|credit| credit.saturating_sub(1));
+            }
             self.high_watermark = response.high_watermark;
             return FollowerStep::Append;
         };
@@ -226,6 +247,8 @@ impl Follower {
 const TRUSTED_DELETE_RETENTION_MIN: Duration = Duration::from_secs(6 * 3600);
 /// Below this `delete.retention.ms`, a correction of the leader's clock may use up the whole period.
 const CAUGHT_UP_DELETE_RETENTION_MIN: Duration = Duration::from_secs(600);
+/// A waiting consumer reads after every commit, so it has left if it misses this many.
+const CONSUMER_CREDIT: u8 = 32;
 
 #[cfg(test)]
 mod tests {

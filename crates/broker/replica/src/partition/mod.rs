@@ -50,7 +50,7 @@ pub use error::PartitionError;
 pub use fetch_clock::{FetchClock, IdleFetch};
 pub(crate) use flush_queue::{FlushQueue, PartitionQueue};
 pub use follow::FetchPosition;
-pub(crate) use follow::FetchedRecords;
+pub(crate) use follow::{FetchedRecords, NextFetch};
 pub(crate) use follower::FetcherKind;
 pub use follower::{FetchResult, Follower, FollowerStep};
 pub(crate) use follower_truncation::PendingTruncation;

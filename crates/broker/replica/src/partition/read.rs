@@ -5,7 +5,7 @@ use std::sync::Arc;
 use klamm_log::{AbortedTxn, EpochEndOffset, FetchIsolation, FileRegion, LogSnapshot, ReadInfo, ReadStart};
 use klamm_types::{LeaderEpoch, NodeId, Offset, Uuid};
 
-use super::{LogSlot, Partition, PartitionError, ReplicaState, StateGuard, tiered};
+use super::{LogSlot, Partition, PartitionError, ReplicaState, Role, StateGuard, tiered};
 use crate::remote_tier::{RemoteRead, RemoteRecords};
 
 /// The upper limit of what a reader may see.
@@ -182,6 +182,11 @@ impl Partition {
                 self.state.lock()
             };
             let state = state.require_role(request.from, request.leader_epoch)?;
+            if let Role::Follower(follower) = &state.role
+                && request.isolation != Isolation::Replica
+            {
+                follower.record_consumer_read();
+            }
             let log = state.log()?;
             let diverging = diverging(log, &request)?;
             let read = Read {

@@ -10,6 +10,7 @@ mod share_sessions;
 
 use std::ops::Deref;
 use std::sync::Arc;
+use std::time::Duration;
 
 use klamm_authorizer::Acls;
 use klamm_config::{NodeConfig, keys};
@@ -22,7 +23,7 @@ use klamm_mirror_runtime::copier::MirrorReports;
 use klamm_quorum::{MetadataCache, QuorumHandle};
 use klamm_registry_runtime::Registry;
 use klamm_registry_runtime::validation::SchemaValidator;
-use klamm_replica::{Lease, ReplicaManager};
+use klamm_replica::{BatchSchedule, Lease, ReplicaManager};
 use klamm_share_partitions::SharePartitions;
 use klamm_types::NodeId;
 use parking_lot::Mutex;
@@ -68,6 +69,10 @@ pub struct BrokerState {
     pub(crate) partitions_per_response_max: i32,
     /// The value of `fetch.max.bytes`.
     pub(crate) fetch_max_bytes: i32,
+    /// `None` if `klamm.fetch.batch.interval.us` is zero.
+    pub(crate) batch_schedule: Option<BatchSchedule>,
+    /// The value of `broker.rack`.
+    pub(crate) rack: Option<String>,
     /// Whether `replica.selector.class` sends consumers to a replica in their rack.
     pub(crate) redirects_to_racks: bool,
     /// Whether `consumer` is among `group.coordinator.rebalance.protocols`.
@@ -130,15 +135,11 @@ impl Broker {
         let BrokerParts {
             io,
             config,
-            cluster_id,
             metadata,
             replicas,
             configs,
             controller,
             lifecycle,
-            quorum,
-            coordinators,
-            share_partitions,
             security,
             authorization,
             ..
@@ -155,8 +156,8 @@ impl Broker {
             &config,
             metadata,
             replicas,
-            coordinators,
-            share_partitions,
+            parts.coordinators,
+            parts.share_partitions,
             controller.clone(),
         );
         let state = Arc::new(BrokerState {
@@ -167,6 +168,10 @@ impl Broker {
             node_id: config.node_id(),
             fetch_sessions: FetchSessionCache::new(usize::try_from(slots).unwrap_or(0), SESSION_EVICTION_MS),
             fetch_max_bytes: config.get(keys::FETCH_MAX_BYTES),
+            batch_schedule: BatchSchedule::new(Duration::from_micros(
+                config.get(keys::KLAMM_FETCH_BATCH_INTERVAL_US).unsigned_abs().into(),
+            )),
+            rack: config.get(keys::BROKER_RACK),
             redirects_to_racks: config
                 .get(keys::REPLICA_SELECTOR_CLASS)
                 .is_some_and(|class| class.ends_with(".RackAwareReplicaSelector")),
@@ -184,11 +189,11 @@ impl Broker {
             clients: traffic.is_some().then(ConnectedClients::default),
             traffic,
             io,
-            cluster_id,
+            cluster_id: parts.cluster_id,
             resources,
             configs,
             log_levels: parts.log_levels,
-            quorum,
+            quorum: parts.quorum,
             lifecycle,
             security,
             audit: parts.audit,

@@ -20,6 +20,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use klamm_audit::Authentication;
+use klamm_io::Clock;
 use klamm_metadata::DelegationToken;
 use klamm_protocol::frame::range_within;
 use klamm_protocol::header::decode_request_header;
@@ -95,6 +96,10 @@ impl Apis {
         }
     }
 
+    pub(crate) fn has_request_quota(&self, client: &Client, stopwatch: Option<&Stopwatch>) -> bool {
+        matches!((self, stopwatch), (Self::Broker(broker), Some(stopwatch)) if broker.quotas.limits_request_time(client, stopwatch))
+    }
+
     /// Charges a request's processing time to the client's quota, and sets the throttle time in the request's response,
     /// which is the last response in `out`.
     pub(crate) fn charge_time(&self, client: &Client, stopwatch: &Stopwatch, out: &mut ResponseBuffer) {
@@ -127,11 +132,7 @@ impl Apis {
         frame: &mut [u8],
         out: &mut ResponseBuffer,
     ) -> Result<HandlerOutcome, RequestError> {
-        let clock = match self {
-            Self::Broker(broker) => &broker.io.clock,
-            Self::Controller(node) => &node.io.clock,
-        };
-        let logged = LoggedRequest::start(clock, client, frame);
+        let logged = LoggedRequest::start(self.clock(), client, frame);
         let start = out.size();
         let outcome = self.handle_unlogged(client, frame, out);
         match logged {
@@ -244,6 +245,13 @@ impl Apis {
             Self::Broker(broker) => broker.metrics.requests.count_error(api, error, count),
             Self::Controller(node) => node.requests.count_error(api, error, count),
         });
+    }
+
+    pub(crate) fn clock(&self) -> &Arc<dyn Clock> {
+        match self {
+            Self::Broker(broker) => &broker.io.clock,
+            Self::Controller(node) => &node.io.clock,
+        }
     }
 
     pub(crate) fn audit(&self) -> &Audit {

@@ -175,7 +175,7 @@ impl FetchSession {
         self.epoch
     }
 
-    pub(super) fn ready_queue(&self) -> &ReadyQueue {
+    pub(crate) fn ready_queue(&self) -> &ReadyQueue {
         &self.ready
     }
 

@@ -66,9 +66,8 @@ impl Subscriber {
         Subscription::new(slot, partition, parked)
     }
 
-    /// Waits for an event that may complete the request. Cancellation-safe.
-    pub(crate) async fn woken(&self) {
-        self.ready.woken().await;
+    pub(crate) fn ready_queue(&self) -> &ReadyQueue {
+        &self.ready
     }
 
     /// Returns the partitions that have changed, or `None` if a later request of the same session has already arrived.

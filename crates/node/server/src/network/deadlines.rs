@@ -4,7 +4,7 @@ use std::future::{Pending, pending};
 use std::pin::{Pin, pin};
 use std::time::Duration;
 
-use klamm_io::{Progress, Tasks, WakeGated, time};
+use klamm_io::{Progress, Tasks, TurnBudget, WakeGated, time};
 
 use super::close_reason::CloseReason;
 use crate::quota::ConnectionActivity;
@@ -15,6 +15,7 @@ pub(super) struct Deadlines<'a, F> {
     /// The connection's progress indicator, which is updated whenever bytes are sent or received.
     pub(super) progress: &'a Progress,
     pub(super) closing: Pin<&'a mut F>,
+    pub(super) turn: TurnBudget,
     pub(super) quiet: QuietTimer<'a>,
 }
 

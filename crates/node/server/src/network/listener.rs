@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_io::{AcceptedConnection, Listener, NetworkThreads, TaskHandle, TaskKind, Tasks, time};
+use klamm_io::metrics::GaugeGuard;
+use klamm_io::{AcceptedConnection, Listener, NetworkThreads, Placement, TaskHandle, TaskKind, Tasks, time};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
@@ -22,6 +23,8 @@ pub(crate) struct Acceptor {
     pub(crate) limits: ConnectionLimits,
     pub(crate) quotas: ConnectionQuotas,
     pub(crate) threads: Arc<NetworkThreads>,
+    /// Whether connections may move to a shared thread.
+    pub(crate) shares_threads: bool,
     pub(crate) tasks: Tasks,
     pub(crate) metrics: ListenerMetrics,
     pub(crate) failure_log: Arc<FailureLog>,
@@ -109,6 +112,7 @@ impl Acceptor {
     fn assign(&self, mut accepted: AcceptedConnection, permit: ConnectionPermit) -> TaskHandle {
         let thread = self.threads.least_loaded();
         accepted.assign_to(&thread);
+        let placement = Placement::new(&self.threads, &thread).filter(|_| self.shares_threads);
         let client = self.apis.new_client(self.name.clone(), accepted.peer_addr());
         let apis = self.apis.clone();
         let limits = self.limits.clone();
@@ -160,20 +164,22 @@ impl Acceptor {
             }
             metrics.authentications.successes.add(is_secured.into());
             let connection = Connection::new(stream, session, apis, client, limits, &metrics, permit);
-            Some((connection.serve(tasks, failure_log), open, metrics))
+            let serving = Placement::run(placement, |placement| connection.serve(placement, tasks, failure_log));
+            Some((serving, open, metrics))
         };
-        let serve = |tasks: Tasks| {
-            // Boxed so that an open connection does not store the state of its handshake.
-            let opening = Box::pin(open(tasks));
-            async move {
-                if let Some((serving, _open, metrics)) = opening.await
-                    && let CloseReason::Authentication(_) = serving.await
-                {
-                    metrics.authentications.reauthentication_failures.add(1);
-                }
-            }
-        };
-        thread.spawn(TaskKind::Connection, serve)
+        // Boxed so that an open connection does not store the state of its handshake.
+        thread.spawn(TaskKind::Connection, |tasks| serve_when_open(Box::pin(open(tasks))))
+    }
+}
+
+async fn serve_when_open<S: Future<Output = Option<CloseReason>>>(
+    opening: impl Future<Output = Option<(S, GaugeGuard, ListenerMetrics)>>,
+) {
+    let Some((serving, _open, metrics)) = opening.await else {
+        return;
+    };
+    if let Some(CloseReason::Authentication(_)) = serving.await {
+        metrics.authentications.reauthentication_failures.add(1);
     }
 }
 
@@ -197,7 +203,7 @@ mod tests {
         size_of::<F>()
     }
 
-    fn size_of_boxed<A, B, C, F: Future>(_: impl FnOnce(A, B, C) -> Pin<Box<F>>) -> usize {
+    fn size_of_boxed<A, B, C, D, F: Future>(_: impl FnOnce(A, B, C, D) -> Pin<Box<F>>) -> usize {
         size_of::<F>()
     }
 

@@ -1,5 +1,6 @@
 //! Sockets: the listeners of a node, and the connections that read frames and write responses.
 
+mod channel;
 mod close_reason;
 mod connection;
 mod connection_memory;
@@ -8,6 +9,8 @@ mod frame_buffer;
 mod listener;
 mod listener_metrics;
 mod listener_threads;
+mod pipeline;
+mod producer_pace;
 mod request_phases;
 mod socket_server;
 mod thread_metrics;

@@ -50,8 +50,7 @@ struct Timer {
     arrived: Monotonic,
     /// The request being handled.
     current: Option<RequestTiming>,
-    /// The timings of the requests whose responses have not been sent yet. These requests all come from a single socket
-    /// read.
+    /// The timings of the requests whose responses have not been sent yet.
     unsent: Vec<RequestTiming>,
     /// The latest reading of the clock.
     latest: Monotonic,
@@ -59,7 +58,7 @@ struct Timer {
 }
 
 /// The timing of one request, or of several requests that were handled together.
-struct RequestTiming {
+pub(super) struct RequestTiming {
     kind: RequestKind,
     count: u32,
     throttle_ms: u32,
@@ -216,6 +215,19 @@ impl PhaseTimer {
     pub(crate) fn deferred(&mut self) {
         if let Some(current) = self.0.as_mut().and_then(|timer| timer.current.as_mut()) {
             current.has_waited = true;
+        }
+    }
+
+    /// Sets the current request aside while the connection handles later ones.
+    pub(super) fn suspend(&mut self) -> Option<RequestTiming> {
+        self.0.as_mut()?.current.take()
+    }
+
+    /// Records that the response to a suspended request is buffered.
+    pub(super) fn finish_suspended(&mut self, timing: Option<RequestTiming>) {
+        if let (Some(timer), Some(timing)) = (&mut self.0, timing) {
+            let replied = timer.now();
+            timer.unsent.push(RequestTiming { replied, ..timing });
         }
     }
 

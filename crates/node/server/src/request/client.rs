@@ -30,6 +30,8 @@ pub(crate) struct Client {
     pub(crate) software: Option<Arc<OnceLock<ClientSoftware>>>,
     pub(crate) traits: Arc<PeerTraits>,
     pub(crate) expected_retries: Arc<Mutex<ExpectedRetries>>,
+    /// Whether this producer sends nothing more until it has the response to its current request.
+    pub(crate) waits_for_response: bool,
 }
 
 /// The name and version of a client's library (KIP-511).
@@ -41,7 +43,7 @@ pub(crate) struct ClientSoftware {
 
 /// Identifies a connection. The peer address is not unique: kernels and NATs reuse a port for several destinations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct ConnectionId(u64);
+pub(crate) struct ConnectionId(pub(crate) u64);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ConnectionEnd {
@@ -91,6 +93,7 @@ impl Client {
             traits: Arc::default(),
             expected_retries: Arc::default(),
             entry: None,
+            waits_for_response: true,
         }
     }
 

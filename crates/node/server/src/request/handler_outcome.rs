@@ -24,9 +24,18 @@ pub(crate) enum HandlerOutcome {
 /// A response that is not ready yet. The value owns all of the request's state, so dropping it abandons the request.
 pub(crate) struct DeferredReply {
     reply: Pin<Box<dyn PollReply>>,
-    /// Whether another thread is actively processing a copy of the request.
-    is_processing: bool,
-    releases_buffers: bool,
+    wait: Wait,
+}
+
+/// The kinds of waiting that a connection treats differently.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Wait {
+    Plain,
+    /// Another thread is actively processing a copy of the request.
+    Processing,
+    WithoutBuffers,
+    /// The request has had all its effects, so the connection may handle further Produce requests.
+    Pipelined,
 }
 
 impl HandlerOutcome {
@@ -37,8 +46,7 @@ impl HandlerOutcome {
     ) -> Self {
         Self::Deferred(DeferredReply {
             reply: Box::pin(SingleResponse { to, response }),
-            is_processing: false,
-            releases_buffers: false,
+            wait: Wait::Plain,
         })
     }
 
@@ -49,8 +57,7 @@ impl HandlerOutcome {
     ) -> Self {
         Self::Deferred(DeferredReply {
             reply: Box::pin(BufferedResponses { replies }),
-            is_processing: false,
-            releases_buffers: false,
+            wait: Wait::Plain,
         })
     }
 
@@ -61,8 +68,7 @@ impl HandlerOutcome {
     ) -> Self {
         Self::Deferred(DeferredReply {
             reply: Box::pin(BufferedResponses { replies }),
-            is_processing: false,
-            releases_buffers: true,
+            wait: Wait::WithoutBuffers,
         })
     }
 
@@ -70,8 +76,22 @@ impl HandlerOutcome {
     pub(crate) fn offload(replies: impl Future<Output = DeferredResponses> + Send + 'static) -> Self {
         Self::Deferred(DeferredReply {
             reply: Box::pin(BufferedResponses { replies }),
-            is_processing: true,
-            releases_buffers: false,
+            wait: Wait::Processing,
+        })
+    }
+
+    /// Like [`Self::defer_responses`], for Produce requests whose records are appended but not committed.
+    pub(crate) fn defer_commit(
+        allows_pipelining: bool,
+        replies: impl Future<Output = DeferredResponses> + Send + 'static,
+    ) -> Self {
+        Self::Deferred(DeferredReply {
+            reply: Box::pin(BufferedResponses { replies }),
+            wait: if allows_pipelining {
+                Wait::Pipelined
+            } else {
+                Wait::Plain
+            },
         })
     }
 
@@ -147,19 +167,31 @@ impl From<Result<ResponseBuffer, RequestError>> for DeferredResponses {
 impl DeferredReply {
     /// Returns whether the request is being processed and so still uses its request memory.
     pub(crate) fn is_processing(&self) -> bool {
-        self.is_processing
+        self.wait == Wait::Processing
+    }
+
+    pub(crate) fn allows_pipelining(&self) -> bool {
+        self.wait == Wait::Pipelined
     }
 
     /// Returns whether the connection should release its buffers as soon as the request starts waiting. The buffers are
     /// larger than all other state of the request. Without an immediate release, a client that polls twice a second would
     /// never be quiet long enough for its buffers to be released.
     pub(crate) fn releases_buffers(&self) -> bool {
-        self.releases_buffers
+        self.wait == Wait::WithoutBuffers
     }
 
     /// Waits for the response and appends it to `out`; more may follow. Cancel safe.
     pub(crate) async fn write_to(&mut self, out: &mut ResponseBuffer) -> Result<HandlerOutcome, RequestError> {
-        poll_fn(|context| self.reply.as_mut().poll_reply(context, out)).await
+        poll_fn(|context| self.poll_write_to(context, out)).await
+    }
+
+    pub(crate) fn poll_write_to(
+        &mut self,
+        context: &mut Context<'_>,
+        out: &mut ResponseBuffer,
+    ) -> Poll<Result<HandlerOutcome, RequestError>> {
+        self.reply.as_mut().poll_reply(context, out)
     }
 }
 

@@ -231,6 +231,11 @@ impl ResponseBuffer {
         self.bytes.len()
     }
 
+    /// Returns the number of bytes to send, including file regions.
+    pub(crate) fn total_bytes(&self) -> usize {
+        self.bytes.len() + self.region_bytes
+    }
+
     /// Returns the memory that the responses occupy, excluding the contents of file regions.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.bytes.len() + self.regions.len() * size_of::<PlacedRegion>()

@@ -191,6 +191,7 @@ impl Connection {
             pipe.segments.push_back((due, remaining.split_to(segment_len)));
         }
         pipe.queued_bytes += len;
+        self.trace.count_socket_write();
         wake(&mut pipe.reader);
         let is_lost = pipe.loses_large_packets && len > SMALL_PACKET_BYTES_MAX;
         drop(pipes);

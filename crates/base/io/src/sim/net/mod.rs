@@ -279,6 +279,11 @@ impl SimNet {
             .count()
     }
 
+    /// Returns the number of writes to all sockets so far.
+    pub fn writes(&self) -> u64 {
+        self.0.trace.socket_writes()
+    }
+
     /// Sets or removes the interceptor of a server, and resets the connections that the server has accepted.
     pub fn set_interceptor(&self, server: IpAddr, interceptor: Option<Arc<dyn Interceptor>>) {
         match interceptor {

@@ -13,7 +13,7 @@ use klamm_replica::{
 };
 use klamm_types::{ErrorCode, NodeId, Offset};
 
-use super::request::{Follower, ReadOptions, follower, resolve_session};
+use super::request::{Follower, ReadOptions, crosses_racks, follower, resolve_session};
 use super::response::{FetchResults, PartitionResult, is_unknown};
 use crate::authorization::Operation;
 use crate::error_code::{Failure, map_partition_error};
@@ -38,6 +38,7 @@ pub(super) struct Fetch<R = MultiRead> {
     max_wait: Duration,
     /// The quota throttle time. A throttled fetch reads nothing.
     throttle_ms: i32,
+    crosses_racks: Option<bool>,
 }
 
 /// A local partition and what to read from it.
@@ -100,13 +101,14 @@ pub(super) fn prepare(session: &Session<'_>, request: &FetchRequestRef<'_>) -> R
         completed: Vec::new(),
         max_wait: Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)),
         throttle_ms,
+        crosses_racks: crosses_racks(session, request),
     };
     for (slot, request) in requests {
         fetch.add(session, slot, request, &near);
     }
     if let Some(follower) = follower {
         klamm_io::record_replication();
-        batch_fetch_wakeups(|| fetch.record_positions(session, follower));
+        batch_fetch_wakeups(None, || fetch.record_positions(session, follower));
     }
     // Partitions that exist come first.
     fetch.completed.sort_by_key(PartitionResult::is_unknown);
@@ -218,6 +220,7 @@ impl Fetch<Unstarted> {
             reading,
             completed: self.completed,
             throttle_ms: self.throttle_ms,
+            crosses_racks: self.crosses_racks,
         }
     }
 }
@@ -229,14 +232,22 @@ impl Fetch {
         // A throttled follower waits too, so that it does not fetch again immediately.
         let has_some = has_idle || !self.visits.is_empty() || self.completed.iter().any(|one| one.read.is_ok());
         let has_nothing_to_wait_for = !has_some || self.max_wait.is_zero();
-        has_nothing_to_wait_for || self.reading.is_enough() || self.completed.iter().any(PartitionResult::is_urgent)
+        let is_held = |subscriber: &Subscriber| {
+            let partitions = subscriber.ready_queue().held_partitions();
+            partitions > 0 && self.reading.is_small(partitions)
+        };
+        let has_batch = self.reading.is_enough() && !self.subscriber.as_ref().is_some_and(is_held);
+        has_nothing_to_wait_for || has_batch || self.completed.iter().any(PartitionResult::is_urgent)
     }
 
     /// Waits until enough data is available or the deadline passes. At the deadline, returns whatever is available.
     pub(super) async fn wait(mut self, session: &Session<'_>) -> FetchResults {
         let waiting = session.broker.metrics.waiting_fetches.increment_scoped();
         match self.subscriber.take() {
-            Some(subscriber) => self.wait_in_session(session, &subscriber).await,
+            Some(subscriber) => {
+                self.wait_in_session(session, &subscriber).await;
+                self.subscriber = Some(subscriber);
+            }
             None => drop(time::timeout(self.max_wait, self.reading.wait()).await),
         }
         drop(waiting);
@@ -249,13 +260,19 @@ impl Fetch {
     async fn wait_in_session(&mut self, session: &Session<'_>, subscriber: &Subscriber) {
         let slots = self.visits.iter().flat_map(|visit| &visit.subscription);
         let mut indexes: BTreeMap<Slot, usize> = slots.map(|subscription| subscription.slot).zip(0..).collect();
-        let mut deadline = pin!(time::sleep(self.max_wait));
+        let clock = &*session.broker.io.clock;
+        let expires_at = clock.monotonic().plus(self.max_wait);
+        let is_batched = subscriber.ready_queue().wait_for_batch(clock, expires_at).await;
+        session.broker.metrics.batched_fetches.add(is_batched.into());
+        let mut is_woken = is_batched || self.reading.is_enough();
+        let mut deadline = pin!(time::sleep_until(clock, expires_at));
         loop {
-            let is_expired = tokio::select! {
-                biased;
-                () = &mut deadline => true,
-                () = subscriber.woken() => false,
-            };
+            let is_expired = !std::mem::take(&mut is_woken)
+                && tokio::select! {
+                    biased;
+                    () = &mut deadline => true,
+                    () = subscriber.ready_queue().woken() => false,
+                };
             let Some(ready) = subscriber.take_ready() else { return };
             session.broker.metrics.fetch_visits.add(ready.len() as u64);
             for partition in ready {
@@ -340,6 +357,7 @@ impl Fetch {
             fetched,
             is_follower,
             throttle_ms: self.throttle_ms,
+            crosses_racks: self.crosses_racks,
         }
     }
 }

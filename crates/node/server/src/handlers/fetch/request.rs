@@ -61,6 +61,15 @@ pub(crate) fn follower(request: &FetchRequestRef<'_>) -> Option<Follower> {
         .map(|(id, epoch)| (NodeId(id), BrokerEpoch(epoch)))
 }
 
+/// Returns whether the sender is in another rack than this broker, or `None` if either rack is unknown.
+pub(super) fn crosses_racks(session: &Session<'_>, request: &FetchRequestRef<'_>) -> Option<bool> {
+    let own_rack = session.broker.rack.as_deref()?;
+    match follower(request) {
+        Some((id, _)) => Some(session.metadata().cluster().broker(id)?.rack.as_deref()? != own_rack),
+        None => (!request.rack_id.is_empty()).then(|| request.rack_id != own_rack),
+    }
+}
+
 /// Returns the fetch context and the partitions that the request names.
 pub(super) fn resolve_session(
     session: &Session<'_>,

@@ -11,6 +11,7 @@ use klamm_replica::{Partition, Read};
 use klamm_types::{ErrorCode, PartitionId, Uuid};
 
 use crate::authorization::Operation;
+use crate::broker::Broker;
 use crate::error_code::Failure;
 use crate::fetch_session::{FetchContext, PartitionRequest, ReportedState, Subscription, TopicRef};
 use crate::handlers::current_leader::{CurrentLeader, report_leader};
@@ -23,6 +24,8 @@ pub(super) struct FetchResults {
     pub(super) fetched: Vec<PartitionResult>,
     /// Whether this is a follower fetch.
     pub(super) is_follower: bool,
+    /// Whether the reader is in another rack, or `None` if either rack is unknown.
+    pub(super) crosses_racks: Option<bool>,
     /// The quota throttle time. A throttled fetch has read nothing.
     pub(super) throttle_ms: i32,
 }
@@ -109,6 +112,7 @@ pub(super) fn respond(
         context,
         mut fetched,
         is_follower,
+        crosses_racks,
         mut throttle_ms,
     } = results;
     let is_inspection = session.is_inspection();
@@ -124,33 +128,10 @@ pub(super) fn respond(
         throttle_time_ms: throttle_ms,
         ..Default::default()
     };
-    match &context {
-        FetchContext::Sessionless => {}
-        // Do not create a session for a throttled fetch. The fetch has read no partitions, so the session would be empty.
-        FetchContext::Full { .. } if throttle_ms > 0 => {}
-        FetchContext::Full {
-            is_follower,
-            uses_topic_ids,
-        } => {
-            let results = fetched.iter().map(|one| (one.request.clone(), one.reported()));
-            let now = broker.io.clock.wall();
-            let random = &*broker.io.random;
-            response.session_id =
-                broker
-                    .fetch_sessions
-                    .open(now, random, *is_follower, *uses_topic_ids, results.collect());
-        }
-        FetchContext::Incremental { id, epoch, session } => {
-            response.session_id = *id;
-            let mut session = session.lock();
-            if session.epoch() == *epoch {
-                fetched.retain_mut(|one| session.record_result(&one.request, one.reported(), one.subscription.take()));
-            } else {
-                // A later request of the same session arrived on another connection before this request completed.
-                response.error_code = ErrorCode::INVALID_FETCH_SESSION_EPOCH.0;
-                fetched.clear();
-            }
-        }
+    update_session(broker, &context, &mut fetched, &mut response);
+    if let Some(crosses_racks) = crosses_racks {
+        broker.metrics.rack_bytes[usize::from(is_follower)][usize::from(crosses_racks)]
+            .add(record_bytes(&fetched) as u64);
     }
     let mut slots = Vec::with_capacity(fetched.iter().filter_map(PartitionResult::region).count());
     for one in fetched {
@@ -172,6 +153,44 @@ pub(super) fn respond(
         out.exempt_from_request_quota();
     }
     Ok(())
+}
+
+/// Opens or updates the fetch session, and removes the results that the client already has.
+fn update_session(
+    broker: &Broker,
+    context: &FetchContext,
+    fetched: &mut Vec<PartitionResult>,
+    response: &mut FetchResponse,
+) {
+    match context {
+        FetchContext::Sessionless => {}
+        // Do not create a session for a throttled fetch. The fetch has read no partitions, so the session would be empty.
+        FetchContext::Full { .. } if response.throttle_time_ms > 0 => {}
+        FetchContext::Full {
+            is_follower,
+            uses_topic_ids,
+        } => {
+            let results = fetched.iter().map(|one| (one.request.clone(), one.reported()));
+            let now = broker.io.clock.wall();
+            let random = &*broker.io.random;
+            response.session_id =
+                broker
+                    .fetch_sessions
+                    .open(now, random, *is_follower, *uses_topic_ids, results.collect());
+        }
+        FetchContext::Incremental { id, epoch, session } => {
+            response.session_id = *id;
+            let mut session = session.lock();
+            if session.epoch() == *epoch {
+                fetched.retain_mut(|one| session.record_result(&one.request, one.reported(), one.subscription.take()));
+                session.ready_queue().record_response();
+            } else {
+                // A later request of the same session arrived on another connection before this request completed.
+                response.error_code = ErrorCode::INVALID_FETCH_SESSION_EPOCH.0;
+                fetched.clear();
+            }
+        }
+    }
 }
 
 /// Appends a partition in serving order. Consecutive partitions of one topic share an entry.

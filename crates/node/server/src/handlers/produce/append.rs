@@ -6,12 +6,12 @@ use std::sync::Arc;
 use klamm_log::AppendOrigin;
 use klamm_records::validate::Budget;
 use klamm_replica::{
-    Append, AppendResult, AppendResults, Lease, Partition, PartitionError, PendingWrite, Submission,
+    Append, AppendResult, AppendResults, Lease, Partition, PartitionError, PendingWrite, ProducerAppend, Submission,
     batch_fetch_wakeups,
 };
 use klamm_types::ErrorCode;
 
-use super::state::{CopiedRecords, PartitionAppend, PendingCommit, RequestGroup};
+use super::state::{CopiedRecords, PartitionAppend, PendingCommit, PendingRequest, RequestGroup};
 use crate::broker::Broker;
 use crate::error_code::map_partition_error;
 
@@ -62,23 +62,27 @@ pub(super) fn check_within(append: &PartitionAppend, budget: &mut Budget, record
     records.checked.is_some()
 }
 
-/// Appends all records, with one write per partition, and stores the results in `appends`. Returns the appends that
+/// Appends all records, with one write per partition, and stores the results in `group`. Returns the appends that
 /// remain for [`finish_queued`].
 pub(super) fn append_all(
     broker: &Broker,
-    appends: &mut [PartitionAppend],
+    group: &mut RequestGroup,
     mut records: Vec<Submission<'_>>,
 ) -> Vec<QueuedAppend> {
     let mut queued = Vec::new();
+    let bytes: usize = records.iter().map(|batch| batch.bytes.len()).sum();
+    let append = describe_append(broker, group, bytes);
+    let appends = group.appends.make_contiguous();
     if appends.len() == 1 {
-        append_to_partition(broker, appends, &[(None, 0)], &mut records, &mut queued);
+        batch_fetch_wakeups(append, || {
+            append_to_partition(broker, appends, &[(None, 0)], &mut records, &mut queued);
+        });
         return queued;
     }
     let destinations = appends.iter().map(destination);
     let mut order: Vec<(Option<Destination>, usize)> = destinations.zip(0..).collect();
     // The sort is stable, so each partition's batches stay in order.
     order.sort_by_key(|(destination, _)| destination.map(|(partition, _)| partition));
-    let bytes: usize = records.iter().map(|batch| batch.bytes.len()).sum();
     let mut append_each = || {
         let mut batches = Vec::new();
         for entries in order.chunk_by(|(a, _), (b, _)| a == b) {
@@ -88,11 +92,26 @@ pub(super) fn append_all(
         }
     };
     if bytes <= BATCHED_WAKEUP_BYTES_MAX {
-        batch_fetch_wakeups(append_each);
+        batch_fetch_wakeups(append, append_each);
     } else {
         append_each();
     }
     queued
+}
+
+fn describe_append(broker: &Broker, group: &RequestGroup, bytes: usize) -> Option<ProducerAppend> {
+    // A leader change loses the acks=1 records that no follower has, and the end of a transaction waits for its records.
+    let is_urgent = |request: &PendingRequest| request.acks != -1 || request.transactional_id.is_some();
+    Some(ProducerAppend {
+        at: group.arrived,
+        producer: group.client.connection.0,
+        bytes: bytes / group.appends.len().max(1),
+        batch: broker
+            .batch_schedule
+            .as_ref()?
+            .record_appends(group.arrived, group.appends.len()),
+        is_urgent: group.client.waits_for_response || group.requests.iter().any(is_urgent),
+    })
 }
 
 /// Waits for the queued appends, however long their disks take, and stores the results in `appends`.

@@ -13,7 +13,10 @@ use crate::broker::Broker;
 /// Waits until the append to each partition of a request has been committed or has failed. Appends that are still pending
 /// at the timeout get an error.
 pub(super) async fn wait_for_commits(mut appends: Vec<&mut PartitionAppend>, broker: &Broker, time_left: Duration) {
-    appends.retain(|append| append.pending_commit.is_some());
+    appends.retain_mut(|append| !is_complete(append, broker));
+    if appends.is_empty() {
+        return;
+    }
     let wake = Wake::with_slots(appends.len());
     let waits_for_replicas = appends.iter().any(|append| {
         append

@@ -5,7 +5,8 @@
 //! records) or -1 (all in-sync replicas have them).
 //!
 //! Requests that arrive together are handled together: their batches for one partition are appended in order with one
-//! write, and the responses are sent in request order, each as soon as it is ready.
+//! write, and the responses are sent in request order, each as soon as it is ready. While they wait for replication, the
+//! connection reads and appends further requests.
 //!
 //! This file runs the stages in order. Each stage has its own file:
 //!
@@ -216,7 +217,7 @@ fn validate_and_append(
             copy_records(records),
         )));
     }
-    let queued = append_all(broker, group.appends.make_contiguous(), records);
+    let queued = append_all(broker, &mut group, records);
     if !queued.is_empty() {
         return Ok(HandlerOutcome::offload(finish_appends(group, broker.clone(), queued)));
     }
@@ -232,11 +233,7 @@ async fn append_offloaded(
     wait_for_backlogs(&mut group, &broker, &records).await;
     let job_broker = broker.clone();
     let job = move || {
-        let queued = append_all(
-            &job_broker,
-            group.appends.make_contiguous(),
-            to_submissions(&mut records),
-        );
+        let queued = append_all(&job_broker, &mut group, to_submissions(&mut records));
         (group, queued)
     };
     let (group, queued) = broker.io.disk_threads.compute(job).await;
@@ -275,8 +272,8 @@ fn write_responses(
 }
 
 fn defer_until_committed(mut group: RequestGroup, broker: Arc<Broker>) -> HandlerOutcome {
-    HandlerOutcome::defer_responses(async move {
-        let waiting = broker.metrics.waiting_produces.increment_scoped();
+    let waiting = broker.metrics.waiting_produces.increment_scoped();
+    HandlerOutcome::defer_commit(group.allows_pipelining(), async move {
         if let Some(first) = group.requests.front() {
             let time_left = group.arrived.plus(first.timeout).since(broker.io.clock.monotonic());
             let appends = group.appends.iter_mut().take(first.partitions_count());

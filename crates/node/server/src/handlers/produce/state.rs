@@ -73,6 +73,21 @@ pub(super) struct PendingCommit {
 /// Records copied out of their request, with the validation result if they were already validated.
 pub(super) type CopiedRecords = (Vec<u8>, Option<klamm_log::Result<CheckedBatch>>);
 
+impl RequestGroup {
+    /// Returns whether later requests may be appended before these have responses, none of which mutes or closes the connection.
+    pub(super) fn allows_pipelining(&self) -> bool {
+        self.end.is_ok()
+            && self
+                .requests
+                .iter()
+                .all(|request| request.acks == -1 && request.quota_throttle_ms == 0)
+            && self
+                .appends
+                .iter()
+                .all(|append| append.throttle_ms == 0 && append.reply.error_code == 0)
+    }
+}
+
 impl PendingRequest {
     pub(super) fn partitions_count(&self) -> usize {
         self.topics.iter().map(|topic| topic.partitions_count).sum()

@@ -1,0 +1,282 @@
+//! The socket of one connection, with its buffers, their memory charges and its thread.
+
+use std::future::Future;
+use std::time::Duration;
+
+use klamm_io::{ArrivalTracker, FileReadError, Placement, Progress, Stream, time};
+
+use super::close_reason::CloseReason;
+use super::connection::ConnectionLimits;
+use super::connection_memory::ConnectionMemory;
+use super::deadlines::Deadlines;
+use super::frame_buffer::FrameBuffer;
+use super::listener_metrics::{BufferedBytes, ListenerMetrics};
+use super::pipeline::Pipeline;
+use super::request_phases::PhaseTimer;
+use crate::dispatch::Apis;
+use crate::quota::MemoryReservation;
+use crate::request::{Client, ResponseBuffer};
+
+pub(super) struct Channel {
+    pub(super) stream: Stream,
+    pub(super) received: FrameBuffer,
+    pub(super) outgoing: ResponseBuffer,
+    pub(super) memory: ConnectionMemory,
+    pub(super) phases: PhaseTimer,
+    /// `None` if the connection stays on its thread.
+    pub(super) placement: Option<Box<Placement>>,
+    apis: Apis,
+    buffered: BufferedBytes,
+    arrivals: ArrivalTracker,
+}
+
+impl Channel {
+    pub(super) fn new(stream: Stream, apis: Apis, limits: ConnectionLimits, metrics: &ListenerMetrics) -> Self {
+        Self {
+            stream,
+            received: FrameBuffer::new(limits.frame_bytes_max),
+            outgoing: ResponseBuffer::default(),
+            memory: ConnectionMemory::new(limits.memory),
+            phases: PhaseTimer::new(metrics.request_phases.as_ref()),
+            placement: None,
+            apis,
+            buffered: BufferedBytes::new(metrics.buffer_bytes.clone()),
+            arrivals: ArrivalTracker::default(),
+        }
+    }
+
+    /// Records a Produce or Fetch request, after which the connection may move to the shared thread.
+    pub(super) fn record_data_request(&mut self) {
+        if let Some(placement) = &mut self.placement {
+            placement.record_small_request(&mut self.stream);
+        }
+    }
+
+    pub(super) fn leave_shared_thread(&mut self) {
+        if let Some(placement) = &mut self.placement {
+            placement.return_home(&mut self.stream);
+        }
+    }
+
+    fn record_transfer(&mut self, bytes: usize) {
+        if bytes > SHARED_TRANSFER_BYTES_MAX {
+            self.leave_shared_thread();
+        }
+    }
+
+    /// Grows the receive buffer as far as the memory pool allows. Waits only if the buffer is full and the pool is exhausted.
+    pub(super) async fn prepare_read<F: Future<Output = CloseReason>>(
+        &mut self,
+        client: &Client,
+        pipeline: &mut Pipeline,
+        deadlines: &mut Deadlines<'_, F>,
+    ) -> Result<(), CloseReason> {
+        let preferred_bytes = self.received.compact();
+        if preferred_bytes > self.memory.buffer_bytes_max() {
+            let (frame_start, frame_bytes) = self.received.partial_frame();
+            let pool = self.apis.request_pool(client, frame_start, frame_bytes);
+            self.memory.try_grow_buffer(pool, preferred_bytes);
+            if self.received.pending_bytes() >= self.memory.buffer_bytes_max() {
+                self.drain(pipeline, Pipeline::is_empty, deadlines).await?;
+                tokio::select! {
+                    biased;
+                    // Boxed to keep the connection's future small.
+                    () = Box::pin(self.memory.reserve_frame(pool, frame_bytes)) => {}
+                    reason = deadlines.closing.as_mut() => return Err(reason),
+                }
+            }
+        }
+        self.received.grow(preferred_bytes.min(self.memory.buffer_bytes_max()));
+        Ok(())
+    }
+
+    /// Waits for the memory to build a large response, so that unread responses cannot accumulate.
+    pub(super) async fn reserve_response<F: Future<Output = CloseReason>>(
+        &mut self,
+        bytes: usize,
+        deadlines: &mut Deadlines<'_, F>,
+    ) -> Result<MemoryReservation, CloseReason> {
+        self.flush(deadlines).await?;
+        tokio::select! {
+            biased;
+            reservation = self.memory.reserve_response(bytes) => Ok(reservation),
+            closed = self.stream.closed() => Err(CloseReason::from_closed(closed)),
+            reason = deadlines.closing.as_mut() => Err(reason),
+        }
+    }
+
+    /// Records that `count` bytes were read, and reads again if the read was large. A large read reopens the TCP window of
+    /// a blocked sender, so more data arrives immediately. Handling more frames together results in fewer and larger log
+    /// writes.
+    pub(super) fn record_read(&mut self, mut count: usize) {
+        self.arrivals.record_arrival();
+        self.record_transfer(count);
+        self.memory.record_read(count);
+        self.received.received(count);
+        while count >= LARGE_READ_BYTES && self.received.space().len() >= LARGE_READ_BYTES {
+            count = self.stream.read_now(self.received.space());
+            self.received.received(count);
+        }
+        self.phases.arrived();
+    }
+
+    /// Returns whether the responses should be sent before the next request is handled.
+    pub(super) fn has_large_responses(&self) -> bool {
+        self.outgoing.is_large() || self.memory.is_response_memory_scarce(self.outgoing.size())
+    }
+
+    /// Releases buffers while a request waits, because other connections may need the memory.
+    pub(super) fn release_buffers_for_wait(&mut self, releases_buffers: bool) {
+        if releases_buffers && self.received.is_empty() {
+            return self.release_buffers();
+        }
+        let is_large = self.received.capacity() > BUSY_BUFFER_BYTES_MAX;
+        let is_unused = self.received.is_empty() && (is_large || self.memory.limits_requests());
+        if is_unused || self.memory.is_buffer_memory_scarce() {
+            self.received.shrink();
+            self.record_buffer_size();
+        }
+    }
+
+    /// Mutes the connection for the throttle time. A throttled client does not count as idle.
+    pub(super) async fn mute<F: Future<Output = CloseReason>>(
+        &mut self,
+        ms: i32,
+        idle_max: Duration,
+        deadlines: &mut Deadlines<'_, F>,
+    ) -> Result<(), CloseReason> {
+        self.flush(deadlines).await?;
+        self.release_buffers_for_wait(false);
+        let mut remaining = Duration::from_millis(u64::try_from(ms).unwrap_or(0));
+        while !remaining.is_zero() {
+            let part = remaining.min((idle_max / 8).max(Duration::from_millis(1)));
+            tokio::select! {
+                biased;
+                () = time::sleep(part) => {}
+                reason = deadlines.closing.as_mut() => return Err(reason),
+                // Stop muting when the peer closes the connection, and still serve the requests that the peer has already
+                // sent.
+                _ = self.stream.closed() => return Ok(()),
+            }
+            deadlines.progress.record();
+            remaining -= part;
+        }
+        Ok(())
+    }
+
+    /// Sends the responses of the pipeline until it satisfies `is_drained`.
+    pub(super) async fn drain<F: Future<Output = CloseReason>>(
+        &mut self,
+        pipeline: &mut Pipeline,
+        is_drained: fn(&Pipeline) -> bool,
+        deadlines: &mut Deadlines<'_, F>,
+    ) -> Result<(), CloseReason> {
+        while !is_drained(pipeline) {
+            self.flush(deadlines).await?;
+            tokio::select! {
+                biased;
+                written = pipeline.write_responses(&mut self.outgoing, &mut self.phases) => written?,
+                reason = deadlines.closing.as_mut() => return Err(reason),
+            }
+            self.flush(deadlines).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes all responses. Times out if the peer reads nothing for too long.
+    pub(super) fn flush<F: Future<Output = CloseReason>>(
+        &mut self,
+        deadlines: &mut Deadlines<'_, F>,
+    ) -> impl Future<Output = Result<(), CloseReason>> {
+        self.flush_estimated(None, deadlines)
+    }
+
+    /// Like [`Self::flush`], for a response that holds a reservation of its estimated size.
+    pub(super) async fn flush_estimated<F: Future<Output = CloseReason>>(
+        &mut self,
+        estimate: Option<MemoryReservation>,
+        deadlines: &mut Deadlines<'_, F>,
+    ) -> Result<(), CloseReason> {
+        self.phases.sending();
+        if self.outgoing.is_empty() {
+            // A produce with acks=0 has no response, so its timing ends here.
+            self.phases.sent();
+            return Ok(());
+        }
+        let reason = tokio::select! {
+            biased;
+            sent = self.send(estimate, deadlines.progress) => return sent,
+            reason = deadlines.closing.as_mut() => reason,
+        };
+        // Discard the responses. Part of a response may already have been sent, so sending the buffer again would corrupt
+        // the framing.
+        self.outgoing.clear();
+        Err(reason)
+    }
+
+    pub(super) async fn send(
+        &mut self,
+        estimate: Option<MemoryReservation>,
+        progress: &Progress,
+    ) -> Result<(), CloseReason> {
+        self.record_transfer(self.outgoing.total_bytes());
+        self.apis.count_errors(&mut self.outgoing);
+        let (only, all);
+        let parts = match self.outgoing.only_bytes() {
+            Some(bytes) => {
+                only = [bytes];
+                only.as_slice()
+            }
+            None => {
+                all = self.outgoing.parts();
+                all.as_slice()
+            }
+        };
+        let sent = tokio::select! {
+            biased;
+            sent = self.stream.send_with_progress(parts, progress) => sent,
+            () = self.memory.wait_for_stalled_response(self.outgoing.memory_bytes(), estimate, progress) => {
+                // After an orderly close, the kernel would keep the unsent bytes for minutes.
+                self.stream.reset_on_close();
+                return Err(CloseReason::StalledResponse);
+            }
+        };
+        if let Some(error) = sent.as_ref().err().and_then(FileReadError::from_io_error)
+            && let (Apis::Broker(broker), Some(directory)) = (&self.apis, self.outgoing.directory_of(error))
+        {
+            broker.resources.fail_directory(directory, &error.to_string());
+        }
+        self.outgoing.clear();
+        self.phases.sent();
+        Ok(sent?)
+    }
+
+    pub(super) fn release_buffers(&mut self) {
+        self.received.shrink();
+        self.outgoing.shrink();
+        self.phases.shrink();
+        self.record_buffer_size();
+    }
+
+    fn record_buffer_size(&mut self) {
+        self.memory.shrink_buffer(self.received.capacity());
+        self.buffered.set(self.received.capacity());
+    }
+
+    /// Releases the receive buffer between requests if it is large, or if its memory is scarce.
+    pub(super) fn release_excess_buffer(&mut self) {
+        let is_large = self.received.is_empty() && self.received.capacity() > BUSY_BUFFER_BYTES_MAX;
+        if is_large || self.memory.is_buffer_memory_scarce() {
+            self.received.shrink();
+        }
+        self.record_buffer_size();
+    }
+}
+
+/// After a read of at least this many bytes, the connection immediately reads again into the remaining buffer space.
+pub(super) const LARGE_READ_BYTES: usize = 32 * 1024;
+/// Buffers larger than this size are released as soon as they are empty. The size is Kafka's default maximum batch size
+/// plus headroom.
+const BUSY_BUFFER_BYTES_MAX: usize = 1024 * 1024 + 64 * 1024;
+/// A larger read or write would delay the other connections of the shared thread.
+const SHARED_TRANSFER_BYTES_MAX: usize = 128 * 1024;
