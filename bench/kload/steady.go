@@ -97,10 +97,12 @@ func steady() {
 	}
 	time.Sleep(time.Until(from))
 	threadsBefore := sampleThreads()
+	stopCount := startSyscallCount()
 	c0, _ := cpu()
 	writers.Wait()
 	took := time.Since(from).Seconds()
 	c1, _ := cpu()
+	syscalls := stopCount()
 	threadsAfter := sampleThreads()
 	expected := int(scheduled.Load()) * max(*fanOut, 1)
 	for wait := 0; got.Load() < int64(expected) && wait < 200; wait++ {
@@ -110,7 +112,7 @@ func steady() {
 	readers.Wait()
 	sort.Float64s(publish)
 	sort.Float64s(endToEnd)
-	report(withBusiestThread(threadsBefore, threadsAfter, map[string]any{"acked": len(publish), "expected": expected, "got": len(endToEnd), "errs": errs.Load(), "rec_s": float64(len(publish)) / took, "cores": (c1 - c0) / took,
+	report(withBusiestThread(threadsBefore, threadsAfter, withSyscalls(syscalls, len(publish), map[string]any{"acked": len(publish), "expected": expected, "got": len(endToEnd), "errs": errs.Load(), "rec_s": float64(len(publish)) / took, "cores": (c1 - c0) / took,
 		"publish_p50_ms": pct(publish, .5), "publish_p99_ms": pct(publish, .99),
-		"p50_ms": pct(endToEnd, .5), "p99_ms": pct(endToEnd, .99), "p999_ms": pct(endToEnd, .999)}))
+		"p50_ms": pct(endToEnd, .5), "p99_ms": pct(endToEnd, .99), "p999_ms": pct(endToEnd, .999)})))
 }

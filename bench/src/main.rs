@@ -19,6 +19,7 @@ mod program;
 mod progress;
 mod quorum;
 mod registrations;
+mod relay;
 mod report;
 mod server;
 mod slow_store;
@@ -40,6 +41,16 @@ use crate::progress::Progress;
 use crate::workloads::external::ExternalCluster;
 use crate::workloads::{Bench, gray_failures};
 
+const HEADLINE_WORKLOADS: [&str; 7] = [
+    "start",
+    "produce",
+    "fetch",
+    "e2e",
+    "steady",
+    "replication-cost",
+    "distant-replicas",
+];
+
 #[derive(Parser)]
 #[command(
     name = "cargo xtask bench",
@@ -52,6 +63,9 @@ struct Arguments {
     /// Run only these workloads
     #[arg(long, value_delimiter = ',', value_name = "NAMES", value_parser = clap::builder::PossibleValuesParser::new(WORKLOADS))]
     only: Vec<String>,
+    /// Run only the workloads of the README's table and of replication, without repeats for steal time
+    #[arg(long, conflicts_with_all = ["only", "render", "bootstrap_server"])]
+    headline: bool,
     /// Measure only these faults in the `gray-failures` workload
     #[arg(long, value_delimiter = ',', value_name = "NAMES", value_parser = clap::builder::PossibleValuesParser::new(gray_failures::FAULTS))]
     faults: Vec<String>,
@@ -76,7 +90,12 @@ struct Arguments {
 }
 
 fn main() -> ExitCode {
-    match run(&Arguments::parse()) {
+    let mut arguments = Arguments::parse();
+    if arguments.headline {
+        arguments.only = HEADLINE_WORKLOADS.map(str::to_owned).to_vec();
+        arguments.retries.get_or_insert(0);
+    }
+    match run(&arguments) {
         Ok(()) => ExitCode::SUCCESS,
         Err(e) => {
             eprintln!("bench: {e:#}");
@@ -109,8 +128,10 @@ fn run(arguments: &Arguments) -> Result<()> {
     let progress = Progress::new(servers.len() * workloads::count(&arguments.only));
     progress.step("prepare");
     let bench = prepare(arguments)?;
-    // The `codecs` workload needs Kafka's jars even if only Klamm is measured, because it uses Kafka's Java producer.
-    if servers.contains(&Implementation::Kafka) || workloads::is_selected(&arguments.only, "codecs") {
+    let uses_java_producer = ["codecs", "distant-replicas"]
+        .iter()
+        .any(|name| workloads::is_selected(&arguments.only, name));
+    if servers.contains(&Implementation::Kafka) || uses_java_producer {
         prerequisites::apache_kafka()?;
     }
     if servers.contains(&Implementation::Klamm) {

@@ -42,6 +42,8 @@ pub(crate) const WORKLOADS: &[&str] = &[
     "takeover",
     "gray-failures",
     "steady",
+    "replication-cost",
+    "distant-replicas",
     "steady-single",
     "fan-out",
     "max-rate",

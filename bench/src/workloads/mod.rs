@@ -21,6 +21,7 @@ mod monitoring;
 mod neighbors;
 mod planner;
 mod replicas;
+mod replication_cost;
 mod resize;
 mod schema_registry;
 mod shares;
@@ -106,7 +107,7 @@ fn wait_until(description: &str, mut condition: impl FnMut() -> Result<bool>) ->
 type MeasureFn = fn(&Bench, &mut Journal, Implementation) -> Result<()>;
 
 /// The workloads, grouped by the node that they share.
-const GROUPS: [(&[&str], MeasureFn); 44] = [
+const GROUPS: &[(&[&str], MeasureFn)] = &[
     (&["start"], start::measure),
     (&["produce", "fetch", "small", "e2e", "conns"], load::measure),
     (&["codecs"], codecs::measure),
@@ -141,6 +142,8 @@ const GROUPS: [(&[&str], MeasureFn); 44] = [
     (&["takeover"], followers::measure_takeover),
     (&["gray-failures"], gray_failures::measure),
     (&["steady"], steady::measure),
+    (&["replication-cost"], replication_cost::measure),
+    (&["distant-replicas"], replication_cost::measure_distant),
     (&["steady-single", "fan-out", "max-rate"], single_node::measure),
     (&["secured"], single_node::measure_secured),
     (&["threads"], threads::measure),

@@ -11,6 +11,7 @@ use crate::journal::{Journal, Run, figures};
 use crate::kload::check_errors;
 use crate::memory;
 use crate::node::{COMMON_PROPERTIES, Node};
+use crate::relay::Relay;
 use crate::server::free_port;
 use crate::workloads::Bench;
 
@@ -107,12 +108,47 @@ pub(super) fn start(implementation: Implementation, name: &str, keys: &[(&str, &
     Ok(nodes)
 }
 
+/// Like [`start`], but the brokers reach each other through relays that add `round_trip_time`.
+pub(super) fn start_distant(
+    implementation: Implementation,
+    name: &str,
+    keys: &[(&str, &str)],
+    round_trip_time: Duration,
+) -> Result<Vec<Node>> {
+    let relayed = [
+        ("inter.broker.listener.name", "RELAYED"),
+        (
+            "listener.security.protocol.map",
+            "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,RELAYED:PLAINTEXT",
+        ),
+    ];
+    let mut nodes = format_nodes(
+        implementation,
+        name,
+        &[keys, &relayed].concat(),
+        0,
+        Some(round_trip_time),
+    )?;
+    nodes.iter_mut().try_for_each(Node::spawn)?;
+    Ok(nodes)
+}
+
 /// Formats three combined nodes like [`start`], followed by `brokers` nodes that are only brokers.
 pub(super) fn format(
     implementation: Implementation,
     name: &str,
     keys: &[(&str, &str)],
     brokers: usize,
+) -> Result<Vec<Node>> {
+    format_nodes(implementation, name, keys, brokers, None)
+}
+
+fn format_nodes(
+    implementation: Implementation,
+    name: &str,
+    keys: &[(&str, &str)],
+    brokers: usize,
+    round_trip_time: Option<Duration>,
 ) -> Result<Vec<Node>> {
     let ports = (0..2 * NODES + brokers)
         .map(|_| free_port())
@@ -129,13 +165,21 @@ pub(super) fn format(
             Some(port) => ("broker,controller", format!(",CONTROLLER://127.0.0.1:{port}")),
             None => ("broker", String::new()),
         };
-        let listeners = format!("PLAINTEXT://127.0.0.1:{broker_port}{controller_listener}");
+        let mut listeners = format!("PLAINTEXT://127.0.0.1:{broker_port}{controller_listener}");
+        let mut advertised = listeners.clone();
+        if let Some(delay) = round_trip_time {
+            let port = free_port()?;
+            let relay = Relay::start(port)?;
+            relay.block_during(delay, || ());
+            listeners += &format!(",RELAYED://127.0.0.1:{port}");
+            advertised += &format!(",RELAYED://{}", relay.address);
+        }
         let id = (index + 1).to_string();
         let own = [
             ("process.roles", roles),
             ("node.id", &*id),
             ("listeners", &*listeners),
-            ("advertised.listeners", &*listeners),
+            ("advertised.listeners", &*advertised),
             ("controller.quorum.voters", &*voters),
         ];
         let properties = [&own, COMMON_PROPERTIES, keys].concat();

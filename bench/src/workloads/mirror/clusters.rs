@@ -7,9 +7,9 @@ use std::time::Duration;
 use anyhow::Result;
 use klamm_testkit::{NodeProcess, Process, properties_text};
 
-use super::relay::Relay;
 use crate::implementation::Implementation::{self, Kafka, Klamm};
 use crate::node::{COMMON_PROPERTIES, Node};
+use crate::relay::Relay;
 use crate::server::free_port;
 use crate::{layout, program};
 

@@ -4,7 +4,6 @@
 //! records.
 
 mod clusters;
-mod relay;
 
 use std::process::Stdio;
 use std::thread;

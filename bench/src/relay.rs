@@ -8,15 +8,15 @@ use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
-pub(super) struct Relay {
-    pub(super) address: String,
+pub(crate) struct Relay {
+    pub(crate) address: String,
     /// The added round-trip time. No request passes while it is locked.
     delay: Arc<Mutex<Duration>>,
 }
 
 impl Relay {
     /// Forwards connections to `port` until the process exits.
-    pub(super) fn start(port: u16) -> io::Result<Self> {
+    pub(crate) fn start(port: u16) -> io::Result<Self> {
         let listener = TcpListener::bind(("127.0.0.1", 0))?;
         let delay = Arc::new(Mutex::new(Duration::ZERO));
         let relay = Self {
@@ -33,7 +33,7 @@ impl Relay {
     }
 
     /// Blocks all requests during `action`, and delays them by `delay` afterwards.
-    pub(super) fn block_during<T>(&self, delay: Duration, action: impl FnOnce() -> T) -> T {
+    pub(crate) fn block_during<T>(&self, delay: Duration, action: impl FnOnce() -> T) -> T {
         let mut guard = self.delay.lock().unwrap_or_else(PoisonError::into_inner);
         *guard = delay;
         action()

@@ -1,0 +1,89 @@
+//! Measures what three replicas cost below saturation, next to the floor, and the throughput of one producer over a distance.
+
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+
+use super::{Bench, replicas, steady};
+use crate::implementation::Implementation;
+use crate::journal::{Journal, figures};
+use crate::node::Node;
+use crate::{layout, program};
+
+const MIN_IN_SYNC: (&str, &str) = ("min.insync.replicas", "2");
+const UNBATCHED: (&str, &str) = ("klamm.fetch.batch.interval.us", "0");
+const ROUND_TRIP_TIME: Duration = Duration::from_millis(2);
+
+pub(super) fn measure(bench: &Bench, journal: &mut Journal, implementation: Implementation) -> Result<()> {
+    if implementation != Implementation::Klamm {
+        return Ok(());
+    }
+    let load = steady::format_arguments(&bench.plan, bench.plan.steady_rate * 3 / 10) + " -rf 3";
+    let directory = layout::scratch("").display().to_string();
+    let counts_syscalls = can_count_syscalls();
+    for (workload, floor_workload, interval, keys) in [
+        ("replication-cost", "floor", "1600us", &[MIN_IN_SYNC][..]),
+        ("unbatched-cost", "unbatched-floor", "0", &[MIN_IN_SYNC, UNBATCHED]),
+    ] {
+        let mut nodes = replicas::start(implementation, workload, keys)?;
+        let run = |workload, more: &[&str]| {
+            let arguments: Vec<&str> = load.split(' ').chain(more.iter().copied()).collect();
+            steady::check_delivery(bench.kload.run_on(&nodes, workload, &arguments)?)
+        };
+        let floor_arguments = ["-m", "floor", "-interval", interval, "-dir", &directory];
+        for number in 1..=bench.plan.steady_runs {
+            journal.progress.step(&format!("{workload}: run {number}"));
+            let floor = run(floor_workload, &floor_arguments)?;
+            let mut own = run(workload, if number == 1 { &[] } else { &["-keep"] })?;
+            let factor = own.figure("cores")? / floor.figure("cores")?;
+            own.figures.extend(figures([("floor_times", factor)]));
+            journal.add(own);
+            journal.add(floor);
+        }
+        for (workload, arguments) in [(workload, &["-keep"][..]), (floor_workload, &floor_arguments)] {
+            if counts_syscalls {
+                let mut counted = run(workload, &[arguments, &["-syscalls"]].concat())?;
+                // Counting distorts the other figures.
+                counted.figures.retain(|name, _| name == "syscalls_per_record");
+                journal.add(counted);
+            }
+        }
+        nodes.iter_mut().try_for_each(Node::kill)?;
+    }
+    Ok(())
+}
+
+fn can_count_syscalls() -> bool {
+    let perf = Command::new("perf")
+        .args(["stat", "-e", "raw_syscalls:sys_enter", "true"])
+        .output();
+    perf.is_ok_and(|output| output.status.success())
+}
+
+/// Runs one Java producer without a linger against one partition, whose followers are [`ROUND_TRIP_TIME`] away.
+pub(super) fn measure_distant(bench: &Bench, journal: &mut Journal, implementation: Implementation) -> Result<()> {
+    let mut nodes = replicas::start_distant(implementation, "distant", &[MIN_IN_SYNC], ROUND_TRIP_TIME)?;
+    let topic = ["distant".to_owned()];
+    nodes[0].retry("create a topic", |connection| connection.create_topics(&topic, 1, 3))?;
+    let records = bench.plan.steady_seconds * 10_000;
+    let arguments = format!(
+        "--topic distant --throughput -1 --record-size 1024 --num-records {records} --producer-props linger.ms=0"
+    );
+    for number in 1..=bench.plan.steady_runs {
+        journal
+            .progress
+            .step(&format!("{implementation} distant-replicas: run {number}"));
+        let mut producer = Implementation::Kafka.command("org.apache.kafka.tools.ProducerPerformance", "");
+        producer
+            .args(arguments.split(' '))
+            .arg(format!("bootstrap.servers={}", nodes[0].bootstrap()));
+        let output = program::output(&mut producer, Duration::from_secs(300))?;
+        let summary = output.rsplit_once(&format!("{records} records sent, "));
+        let rate = summary.and_then(|(_, rest)| rest.split(' ').next()?.parse().ok());
+        let rate = rate.with_context(|| format!("the producer did not send all records: {output}"))?;
+        let method = format!("kafka-producer-perf-test {arguments}");
+        journal.add_measured(implementation, "distant-replicas", &method, [("rec_s", rate)]);
+    }
+    nodes.iter_mut().try_for_each(Node::kill)
+}
