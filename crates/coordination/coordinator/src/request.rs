@@ -42,6 +42,8 @@ pub struct RequestContext {
     pub client_host: Arc<str>,
     /// The client's port, which changes when the client reconnects.
     pub client_port: u16,
+    /// The duration of the connection's handshake, or 0 if the client does not use the heartbeat interval as a timeout.
+    pub handshake_ms: u16,
     /// Identifies the request if it is parked.
     pub token: Token,
     /// Fresh random bytes for generating a new member's ID.

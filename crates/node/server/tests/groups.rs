@@ -4,13 +4,16 @@ use std::time::Duration;
 
 use klamm_builders::requests;
 use klamm_config::keys;
-use klamm_io::time;
+use klamm_io::{Part, time};
+use klamm_protocol::header::decode_response_header;
 use klamm_protocol::messages::find_coordinator_response::Coordinator;
 use klamm_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use klamm_protocol::messages::*;
+use klamm_protocol::{ApiKey, Decoder, Message, frame};
 use klamm_types::{ErrorCode, Uuid};
 
 use super::node::{CLIENT_PORT, Node, with_node};
+use super::produce::{connect, reply};
 
 const ONE_REPLICA: &str = "offsets.topic.replication.factor=1\n";
 
@@ -65,15 +68,18 @@ pub(crate) async fn set(node: &Node, resource_type: i8, resource: &str, name: &s
     code
 }
 
-async fn heartbeat(node: &Node, member: &str, epoch: i32) -> ConsumerGroupHeartbeatResponse {
+fn heartbeat_request(member: &str, epoch: i32) -> ConsumerGroupHeartbeatRequest {
     let is_joining = epoch == 0;
-    let request = ConsumerGroupHeartbeatRequest {
+    ConsumerGroupHeartbeatRequest {
         rebalance_timeout_ms: if is_joining { 60_000 } else { -1 },
         subscribed_topic_names: is_joining.then(|| vec!["t".to_owned()]),
         topic_partitions: is_joining.then(Vec::new),
         ..requests::consumer_heartbeat("g", member, epoch)
-    };
-    let response = node.send(&request).await;
+    }
+}
+
+async fn heartbeat(node: &Node, member: &str, epoch: i32) -> ConsumerGroupHeartbeatResponse {
+    let response = node.send(&heartbeat_request(member, epoch)).await;
     assert_eq!(response.error_code, 0, "{response:?}");
     response
 }
@@ -183,6 +189,42 @@ fn deleting_a_topic_deletes_its_offsets() {
             -1,
             "a recreated topic does not inherit the offsets"
         );
+    });
+}
+
+#[test]
+fn a_distant_member_gets_an_interval_that_outlasts_its_handshake() {
+    with_node(ONE_REPLICA, |node| async move {
+        topic(&node, "t").await;
+        await_coordinator(&node, "g").await;
+        for (member, software, round_trip_ms, expected) in [
+            ("a", "librdkafka", 0, 100..=100),
+            ("b", "confluent-kafka-python", 1500, 4500..=4600),
+            ("c", "librdkafka", 3000, 5000..=5000),
+            ("d", "apache-kafka-java", 1500, 100..=100),
+        ] {
+            let versions = ApiVersionsRequest {
+                client_software_name: software.to_owned(),
+                client_software_version: "1".to_owned(),
+                ..Default::default()
+            };
+            let mut stream = connect(&node).await;
+            let mut last_reply = Vec::new();
+            // The application subscribes a second after the handshake.
+            for (delay_ms, request) in [
+                (0, frame::request(&versions, 3, 0, None)),
+                (round_trip_ms, frame::request(&MetadataRequest::default(), 12, 1, None)),
+                (1000, frame::request(&heartbeat_request(member, 0), 1, 2, None)),
+            ] {
+                time::sleep(Duration::from_millis(delay_ms)).await;
+                stream.send(&[Part::Bytes(&request.unwrap())]).await.unwrap();
+                last_reply = reply(&mut stream).await.unwrap();
+            }
+            let mut d = Decoder::new(&last_reply);
+            decode_response_header(&mut d, ApiKey::ConsumerGroupHeartbeat, 1).unwrap();
+            let response = ConsumerGroupHeartbeatResponse::decode(&mut d, 1).unwrap();
+            assert!(expected.contains(&response.heartbeat_interval_ms), "{response:?}");
+        }
     });
 }
 

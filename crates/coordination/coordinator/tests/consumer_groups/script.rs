@@ -175,6 +175,7 @@ impl Script {
             client_id: client.to_owned(),
             client_host: "/127.0.0.1".into(),
             client_port: self.client_port,
+            handshake_ms: 0,
             token: Token(self.requests),
             random: u128::from(self.requests).to_be_bytes(),
             describable: DescribableTopics::new(|topic| !topic.starts_with("hidden")),

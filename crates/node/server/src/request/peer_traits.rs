@@ -9,10 +9,13 @@ use klamm_protocol::ApiKey;
 use klamm_replica::Partition;
 use parking_lot::Mutex;
 
+use super::handshake_timer::HandshakeTimer;
+
 #[derive(Debug, Default)]
 pub(crate) struct PeerTraits {
     /// Whether the peer named Klamm as its software. Other nodes may pause for garbage collection.
     pub(super) is_klamm: AtomicBool,
+    pub(crate) handshake: HandshakeTimer,
     /// Whether the peer has sent an idempotent batch, or a request that a producer without idempotence never sends.
     has_repeatable_request: AtomicBool,
     /// The partitions of the last batches without idempotence, oldest first.

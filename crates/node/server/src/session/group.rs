@@ -164,6 +164,7 @@ impl Group<'_> {
             client_id: String::from_utf8_lossy(incoming.client_id.unwrap_or_default()).into_owned(),
             client_host: incoming.client.host.clone(),
             client_port: incoming.client.peer.port(),
+            handshake_ms: u16::try_from(incoming.client.traits.handshake.duration().as_millis()).unwrap_or(u16::MAX),
             random,
             describable,
             precondition: self.precondition(&call),

@@ -54,11 +54,13 @@ pub(crate) fn renew_session<G: ModernGroup>(
     let now = decider.decision.now;
     decider.schedule_timeout(MemberTimeout::Session, member_id, intervals.settings.session_timeout_ms);
     let session = adaptive_session(decider, member_id);
+    let configured_ms = intervals.heartbeat_ms(HeartbeatPace::Configured);
     if session.is_some_and(|session| session.record_heartbeat(context.client_port, now)) {
-        intervals.heartbeat_ms(HeartbeatPace::Configured)
-    } else {
-        intervals.heartbeat_ms(pace)
+        return configured_ms;
     }
+    // A client whose heartbeats all time out can never receive a longer interval, so even the first must be long enough.
+    let interval_ms_min = i32::from(context.handshake_ms) * HANDSHAKES_PER_INTERVAL;
+    intervals.heartbeat_ms(pace).max(interval_ms_min).min(configured_ms)
 }
 
 /// Returns whether a member with an adaptive interval sent its previous heartbeat on another connection. Call this before
@@ -83,6 +85,8 @@ pub(crate) fn adaptive_session<'a, G: ModernGroup>(
     decider.decision.timers.session_mut(&key)
 }
 
+/// An interval covers a reconnect, the heartbeat itself, and a margin of the same length.
+const HANDSHAKES_PER_INTERVAL: i32 = 3;
 /// The backoff grows from one minute to about four hours, so that a distant client rarely times out.
 const BACKOFF_MS_MIN: i64 = 60_000;
 const BACKOFF_FACTOR: i64 = 4;
