@@ -2,17 +2,18 @@
 
 use std::time::Duration;
 
+use klamm_builders::{batches, requests};
 use klamm_io::{Part, Stream, time};
 use klamm_protocol::frame;
 use klamm_protocol::messages::MetadataRequest;
 use klamm_protocol::messages::fetch_request::{FetchRequest, ReplicaState};
-use klamm_records::Batches;
-use klamm_types::ErrorCode;
+use klamm_records::{BatchBuilder, Batches};
+use klamm_types::{ErrorCode, Timestamp};
 
 use super::fetch::{fetch, id, partitions, records, topic};
 use super::follower_fetching::{OTHER, OtherBroker, create_topic, register_other_broker};
 use super::node::{Node, with_node};
-use super::produce::{connect, parse_response, produce, reply};
+use super::produce::{VERSION, connect, parse_response, produce, reply};
 
 const STEP: Duration = Duration::from_millis(10);
 
@@ -67,7 +68,28 @@ impl Leader {
 }
 
 fn write(id: i32) -> Vec<u8> {
-    produce(id, -1, &[(0, "v")])
+    write_value(id, -1, "v")
+}
+
+/// Returns a request with the first batch of the idempotent producer `id`.
+fn write_value(id: i32, acks: i16, value: &str) -> Vec<u8> {
+    let mut batch = BatchBuilder::new(batches::idempotent(id.into(), 0, 0));
+    batch.push(Timestamp(1_700_000_000_000), None, Some(value.as_bytes()));
+    let partitions = vec![requests::produce_partition(0, batch.build())];
+    let request = requests::produce_to_partitions("t", partitions, acks, 1000);
+    frame::request(&request, VERSION, id, None).unwrap()
+}
+
+#[test]
+fn a_request_without_idempotence_is_committed_before_the_next_is_appended() {
+    let requests = (0..2).map(|id| produce(id, -1, &[(0, "v")]));
+    after_sending(requests.collect(), async |mut leader| {
+        for id in 0..2_i32 {
+            assert_eq!(leader.fetch_at(id.into()).await, 1);
+            leader.fetch_at(i64::from(id) + 1).await;
+            assert_eq!(leader.responses().await, [id]);
+        }
+    });
 }
 
 #[test]
@@ -85,7 +107,7 @@ fn later_requests_are_appended_but_each_is_acknowledged_only_after_its_commit() 
 fn a_connection_stops_reading_at_the_limits() {
     let large = "v".repeat(100_000);
     for (value, sent, appended) in [("v", 20, 16), (large.as_str(), 4, 3)] {
-        let requests = (0..sent).map(|id| produce(id, -1, &[(0, value)]));
+        let requests = (0..sent).map(|id| write_value(id, -1, value));
         after_sending(requests.collect(), async |mut leader| {
             assert_eq!(leader.fetch_at(0).await, appended);
             leader.fetch_at(appended as i64).await;
@@ -100,7 +122,7 @@ fn any_other_response_waits_for_the_earlier_ones_and_stops_the_reading() {
     let metadata = frame::request(&MetadataRequest::default(), 12, 1, None).unwrap();
     for (second, appended) in [
         (metadata, 1),
-        (produce(1, 1, &[(0, "v")]), 2),
+        (write_value(1, 1, "v"), 2),
         (produce(1, -1, &[(0, "corrupt")]), 1),
     ] {
         after_sending(vec![write(0), second, write(2)], async |mut leader| {

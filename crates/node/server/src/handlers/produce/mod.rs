@@ -6,7 +6,7 @@
 //!
 //! Requests that arrive together are handled together: their batches for one partition are appended in order with one
 //! write, and the responses are sent in request order, each as soon as it is ready. While they wait for replication, the
-//! connection reads and appends further requests.
+//! connection reads and appends further requests of an idempotent producer.
 //!
 //! This file runs the stages in order. Each stage has its own file:
 //!

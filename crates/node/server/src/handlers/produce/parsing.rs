@@ -37,6 +37,7 @@ pub(super) fn add_request<'a>(
     keep_last_records(&mut parsed.topic_data);
     let request_error = check_request(&session, &parsed);
     let mut topics = Vec::with_capacity(parsed.topic_data.len());
+    let mut is_idempotent = true;
     let mut ranges = Vec::with_capacity(parsed.topic_data.len());
     for topic in &parsed.topic_data {
         topics.push(RequestedTopic {
@@ -47,6 +48,7 @@ pub(super) fn add_request<'a>(
         let authorized = authorize_topic(&session, topic.name, topic.topic_id);
         for partition in &topic.partition_data {
             let bytes = partition.records.unwrap_or_default();
+            is_idempotent &= matches!(BatchHeader::parse(bytes), Ok(Some(header)) if header.magic() == 2 && header.producer_id().0 >= 0);
             let lookup = match request_error {
                 Some(code) => Err(Failure::bare(code)),
                 None => locate(&session, authorized, partition.index),
@@ -61,6 +63,7 @@ pub(super) fn add_request<'a>(
     group.requests.push_back(PendingRequest {
         to: call.to,
         acks: parsed.acks,
+        is_idempotent,
         timeout: Duration::from_millis(u64::try_from(parsed.timeout_ms).unwrap_or(0)),
         quota_throttle_ms,
         transactional_id: parsed

@@ -31,6 +31,8 @@ pub(super) struct RequestGroup {
 pub(super) struct PendingRequest {
     pub(super) to: ReplyTo,
     pub(super) acks: i16,
+    /// Whether every batch has a producer ID.
+    pub(super) is_idempotent: bool,
     pub(super) timeout: Duration,
     /// The quota throttle time.
     pub(super) quota_throttle_ms: i32,
@@ -75,12 +77,13 @@ pub(super) type CopiedRecords = (Vec<u8>, Option<klamm_log::Result<CheckedBatch>
 
 impl RequestGroup {
     /// Returns whether later requests may be appended before these have responses, none of which mutes or closes the connection.
+    /// The producer must be idempotent, because a leader change makes it retry every request that waits for its commit.
     pub(super) fn allows_pipelining(&self) -> bool {
         self.end.is_ok()
             && self
                 .requests
                 .iter()
-                .all(|request| request.acks == -1 && request.quota_throttle_ms == 0)
+                .all(|request| request.acks == -1 && request.is_idempotent && request.quota_throttle_ms == 0)
             && self
                 .appends
                 .iter()
