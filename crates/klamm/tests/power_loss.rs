@@ -267,3 +267,32 @@ fn a_stop_does_not_rely_on_replicas_with_corrupt_segments() {
         assert!(!is_safe().await);
     });
 }
+
+/// Empties the segment of `t` with this base offset, as if it had never been synced.
+fn lose_segment_data(cluster: &Cluster, broker: usize, base_offset: i64) {
+    let disk = &cluster.hosts[broker].disk;
+    let path = PathBuf::from(format!("/data/t-0/{base_offset:020}.log"));
+    disk.open(&path, OpenMode::Create).unwrap().set_len(0).unwrap();
+    let checkpoint = Path::new("/data/recovery-point-offset-checkpoint");
+    disk.replace(checkpoint, b"0\n1\nt 0 0\n").unwrap();
+}
+
+#[test]
+fn an_empty_segment_after_a_lost_tail_neither_wins_the_election_nor_blocks_the_isr() {
+    for follower_end in [13, 16] {
+        sim::run(1, |simulation| async move {
+            let (mut cluster, mut records) = start(&simulation, "", 20).await;
+            restart(&mut cluster, &[0, 2, 3, 1], |cluster| {
+                lose_tail(cluster, 1, "t-0", 14);
+                lose_segment_data(cluster, 1, 18);
+                lose_tail(cluster, 2, "t-0", follower_end);
+                lose_tail(cluster, 3, "t-0", 10);
+            })
+            .await;
+            sleep_seconds(5).await;
+            records.truncate(follower_end.max(14) as usize);
+            records.extend(cluster.produce("t", 1).await);
+            assert_eq!(cluster.read("t").await, records);
+        });
+    }
+}

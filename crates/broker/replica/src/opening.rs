@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use klamm_config::keys;
 use klamm_io::{Disk, TaskKind, watch};
-use klamm_log::{LogError, MissingTopicId, PartitionLog, partition_metadata};
+use klamm_log::{LogError, MissingTopicId, PartitionLog, TruncationReason, partition_metadata};
 use klamm_metadata::{MetadataImage, PartitionRegistration};
 use klamm_types::{LeaderEpoch, NodeId, Offset, TopicPartition, Uuid};
 use parking_lot::Mutex;
@@ -58,6 +58,7 @@ pub(crate) struct Opening {
     expected_epoch: Option<LeaderEpoch>,
     /// Whether the controller may elect this replica as leader on the assumption that it still has its records.
     is_electable: bool,
+    is_replicated: bool,
     /// Whether a missing partition directory is created only with the first record.
     defers_directory: bool,
     settings: TopicSettings,
@@ -151,6 +152,7 @@ impl<'a> OpenPlan<'a> {
             destination,
             expected_epoch,
             is_electable,
+            is_replicated: registration.replicas.len() > 1,
             defers_directory: self.defers_directories,
             settings: settings.clone(),
         });
@@ -436,9 +438,14 @@ impl LogOpener {
             // `partition.metadata` was synced with the first flush, so a power loss cannot explain its absence.
             state.missing_topic_id = MissingTopicId::Assign;
         }
-        PartitionLog::open_with_progress(env, &path, log_config, state, &mut |recovery| {
+        let mut log = PartitionLog::open_with_progress(env, &path, log_config, state, &mut |recovery| {
             log_progress(progress.recovering(name, recovery));
-        })
+        })?;
+        // Such a log would win an election with offsets that it lacks, and no follower could ever fetch up to its end.
+        if let Some(offset) = log.trailing_gap_offset().filter(|_| opening.is_replicated) {
+            log.truncate_to(offset, TruncationReason::SuspectRange)?;
+        }
+        Ok(log)
     }
 }
 

@@ -107,7 +107,7 @@ impl TruncationReason {
                 leader.end_offset >= Offset::ZERO && offset >= leader.end_offset.min(own.end_offset)
             }
             Self::LeaderEnd(end) => end >= Offset::ZERO && offset >= end,
-            Self::SuspectRange => log.suspect_offset() == Some(offset),
+            Self::SuspectRange => [log.suspect_offset(), log.trailing_gap_offset()].contains(&Some(offset)),
             Self::InvalidBatch(at) => offset >= at,
             Self::Quorum => is_metadata_log(log),
             Self::LeaderStart(_) | Self::RemoteEnd(_) | Self::CheckpointedStart(_) => false,

@@ -67,6 +67,18 @@ impl PartitionLog {
         self.suspect_range().map(|range| range.start)
     }
 
+    /// Returns the start of a suspect gap that only empty segments follow. A power loss soon after a roll leaves such a gap,
+    /// because a file system can persist the new file's name before the previous file's data.
+    pub fn trailing_gap_offset(&self) -> Option<Offset> {
+        let mut end = self.log_end_offset;
+        for range in self.suspect_ranges.iter().rev() {
+            if range.end == end && range.start >= self.log_start_offset {
+                end = range.start;
+            }
+        }
+        (end < self.log_end_offset).then_some(end)
+    }
+
     /// Keeps the records from [`Self::suspect_offset`] on, because no replica with a better copy is available.
     pub fn accept_suspect_records(&mut self) {
         self.suspect_ranges.reset();
