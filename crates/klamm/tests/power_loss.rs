@@ -140,8 +140,11 @@ async fn return_late(simulation: &Simulation, extra: &str) -> (Cluster, Records)
     assert_eq!(cluster.read("t").await, records[..20]);
     cluster.start_node(3).await.unwrap();
     sleep_seconds(3).await;
-    assert!(read_files(&cluster, 3, "t-0", ".log") == read_files(&cluster, 2, "t-0", ".log"));
     (cluster, records)
+}
+
+fn has_caught_up(cluster: &Cluster, broker: usize) -> bool {
+    read_files(cluster, broker, "t-0", ".log") == read_files(cluster, 2, "t-0", ".log")
 }
 
 fn set_aside_offsets(cluster: &Cluster, suffix: &str) -> Vec<i64> {
@@ -155,6 +158,7 @@ fn set_aside_offsets(cluster: &Cluster, suffix: &str) -> Vec<i64> {
 fn a_late_replica_sets_aside_the_committed_records_that_its_leader_lacks() {
     sim::run(1, |simulation| async move {
         let (mut cluster, records) = return_late(&simulation, "klamm.set.aside.retention.ms=1").await;
+        assert!(has_caught_up(&cluster, 3));
         cluster.kill(3).await;
         cluster.hosts[3].power_off();
         cluster.hosts[3].power_on();
@@ -179,15 +183,48 @@ fn a_late_replica_sets_aside_the_committed_records_that_its_leader_lacks() {
 }
 
 #[test]
-fn records_above_a_stale_high_watermark_are_set_aside_within_the_limit_until_they_expire() {
+fn records_above_a_stale_high_watermark_survive_the_space_limit_and_the_retention() {
     sim::run(1, |simulation| async move {
         let properties = "replica.high.watermark.checkpoint.interval.ms=600000\nklamm.set.aside.max.bytes=2000\n\
                           klamm.set.aside.retention.ms=30000";
-        let (cluster, _) = return_late(&simulation, properties).await;
-        assert_eq!(set_aside_offsets(&cluster, ".unconfirmed.log"), Vec::from_iter(20..32));
-        sleep_seconds(61).await;
-        assert!(set_aside_offsets(&cluster, ".log").is_empty());
+        let (mut cluster, _) = return_late(&simulation, properties).await;
+        cluster.produce("t", 30).await;
+        assert_eq!(Batches::new(&read_files(&cluster, 3, "t-0", ".log")).count(), 40);
+        let status = output(&cluster, "status", "").await;
+        assert!(status.contains("Broker 3 cannot set aside the records"), "{status}");
+        cluster.kill(3).await;
+        cluster.extra += "\nklamm.set.aside.max.bytes=100000";
+        cluster.start_node(3).await.unwrap();
+        sleep_seconds(125).await;
+        assert!(has_caught_up(&cluster, 3));
+        assert_eq!(set_aside_offsets(&cluster, ".unconfirmed.log"), Vec::from_iter(20..40));
     });
+}
+
+#[test]
+fn the_tail_of_a_cleanly_replaced_leader_expires_and_never_waits_for_space() {
+    for (bytes_max, expected_files) in [(1, 0), (100_000, 1)] {
+        sim::run(1, |simulation| async move {
+            let properties = format!("klamm.set.aside.max.bytes={bytes_max}\nklamm.set.aside.retention.ms=30000");
+            let (mut cluster, _) = start(&simulation, &properties, 1).await;
+            cluster.kill(1).await;
+            // Add a batch that no follower has fetched. The checksum does not cover the base offset.
+            let mut batch = read_files(&cluster, 1, "t-0", ".log");
+            batch[..8].copy_from_slice(&1_i64.to_be_bytes());
+            let segments = files(&cluster, 1, "t-0", ".log");
+            let file = cluster.hosts[1].disk.open(&segments[0], OpenMode::ReadWrite).unwrap();
+            file.write_all_at(&batch, batch.len() as u64).unwrap();
+            drop(file);
+            sleep_seconds(5).await;
+            cluster.start_node(1).await.unwrap();
+            sleep_seconds(3).await;
+            assert!(has_caught_up(&cluster, 1));
+            let suffix = ".1-0.uncommitted.log";
+            assert_eq!(files(&cluster, 1, "", suffix).len(), expected_files);
+            sleep_seconds(125).await;
+            assert!(files(&cluster, 1, "", suffix).is_empty());
+        });
+    }
 }
 
 #[test]

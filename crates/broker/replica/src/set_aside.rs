@@ -4,10 +4,11 @@
 //!
 //! ```text
 //! FIRST_OFFSET.TOPIC-PARTITION.TOPIC_ID.VERSION.committed.log      starts below the replica's high watermark
+//! FIRST_OFFSET.TOPIC-PARTITION.TOPIC_ID.VERSION.uncommitted.log    every later election is known to have been clean
 //! FIRST_OFFSET.TOPIC-PARTITION.TOPIC_ID.VERSION.unconfirmed.log    all others
 //! ```
-//! A checkpointed high watermark is seconds old, so unconfirmed records may have been acknowledged too. Only unconfirmed files
-//! expire or make way for newer ones.
+//! A checkpointed high watermark is seconds old, so unconfirmed records may have been committed too. Only uncommitted records
+//! are ever discarded. If others do not fit, the follower keeps its log and does not replicate.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -16,20 +17,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_config::keys;
-use klamm_io::{OpenMode, TaskKind};
+use klamm_io::{Monotonic, OpenMode, TaskKind};
 use klamm_log::{LogError, TailPart, TruncationReason};
-use klamm_types::{Offset, Timestamp};
+use klamm_types::{Offset, Timestamp, TopicPartition};
 use parking_lot::Mutex;
 
 use crate::context::BrokerContext;
 use crate::log_directories::LogDirectories;
 use crate::maintenance::{Schedule, Scheduler};
+use crate::metadata_state::MetadataState;
 use crate::partition::{FetchPosition, Partition, PartitionError};
 
 #[derive(Debug)]
 pub(crate) struct SetAsideRecords {
     context: Arc<BrokerContext>,
     directories: Arc<LogDirectories>,
+    metadata: Arc<MetadataState>,
+    /// The followers that wait for space, each with the time of its last attempt.
+    blocked: Mutex<BTreeMap<TopicPartition, Monotonic>>,
     /// The files, including those that are being written.
     files: Mutex<BTreeMap<PathBuf, SetAsideFile>>,
     /// The log directories whose files are in `files`.
@@ -40,6 +45,14 @@ pub(crate) struct SetAsideRecords {
 pub(crate) enum SetAsideKind {
     Committed,
     Unconfirmed,
+    Uncommitted,
+}
+
+/// The planned copy of one segment's records. It holds no file descriptor, because a tail can have many segments.
+struct PlannedFile {
+    from: Offset,
+    path: PathBuf,
+    bytes: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -51,22 +64,29 @@ struct SetAsideFile {
 }
 
 impl SetAsideKind {
-    pub(crate) const ALL: [Self; 2] = [Self::Committed, Self::Unconfirmed];
+    pub(crate) const ALL: [Self; 3] = [Self::Committed, Self::Unconfirmed, Self::Uncommitted];
 
     pub(crate) fn label(self) -> &'static str {
         match self {
             Self::Committed => "committed",
             Self::Unconfirmed => "unconfirmed",
+            Self::Uncommitted => "uncommitted",
         }
     }
 }
 
 /// The methods that take a partition or a path block on disk I/O.
 impl SetAsideRecords {
-    pub(crate) fn new(context: &Arc<BrokerContext>, directories: &Arc<LogDirectories>) -> Arc<Self> {
+    pub(crate) fn new(
+        context: &Arc<BrokerContext>,
+        directories: &Arc<LogDirectories>,
+        metadata: &Arc<MetadataState>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             context: context.clone(),
             directories: directories.clone(),
+            metadata: metadata.clone(),
+            blocked: Mutex::default(),
             files: Mutex::default(),
             scanned: Mutex::default(),
         })
@@ -78,7 +98,7 @@ impl SetAsideRecords {
     }
 
     /// Truncates a follower that has fetched at `position`, after copying the records that may have been committed. Returns
-    /// whether the checkpoints must be written.
+    /// whether the checkpoints must be written. Fails with `DiskFull` while such records do not fit.
     pub(crate) fn truncate(
         &self,
         partition: &Partition,
@@ -86,81 +106,103 @@ impl SetAsideRecords {
         offset: Offset,
         reason: TruncationReason,
     ) -> Result<bool, PartitionError> {
-        let offsets = partition.inspect(|log| (log.high_watermark(), log.log_end_offset()));
-        let (high_watermark, end) = offsets.ok_or(PartitionError::Offline)?;
-        // The leader usually has the records after a suspected gap.
-        let is_committed = offset < high_watermark && reason != TruncationReason::SuspectRange;
-        let kind = if is_committed {
-            SetAsideKind::Committed
-        } else {
-            SetAsideKind::Unconfirmed
-        };
-        // Every election that can lose committed records removes all followers from the ISR.
-        if (is_committed || !partition.is_in_sync_follower()) && self.bytes_max() > 0 {
-            let mut next = offset;
-            // Without a budget, a long tail of unconfirmed records would displace its own start.
-            let mut budget_bytes = self.bytes_max();
-            while next < end
-                && let Some(copied_to) = self.copy_part(partition, next, kind, &mut budget_bytes)?
-            {
-                next = copied_to;
+        let name = partition.name();
+        if self.bytes_max() > 0
+            && let Some(kind) = self.classify(partition, position, offset, reason)?
+            && !self.copy_tail(partition, offset, kind)?
+        {
+            if kind != SetAsideKind::Uncommitted {
+                let now = self.context.io.clock.monotonic();
+                if self.blocked.lock().insert(name.clone(), now).is_none() {
+                    tracing::error!("cannot set aside the records of {name} from offset {offset} on, {BLOCKED_ADVICE}");
+                }
+                return Err(PartitionError::DiskFull);
             }
-            if next < end {
-                tracing::error!(
-                    "cannot set aside the {} offsets {next} to {} of {}, so they are discarded; check the free disk space \
-                     and klamm.set.aside.max.bytes",
-                    kind.label(),
-                    end - 1,
-                    partition.name()
-                );
-            }
+            tracing::warn!(
+                "discarding the uncommitted records of {name} from offset {offset} on; check the free disk space and \
+                 klamm.set.aside.max.bytes"
+            );
         }
+        self.blocked.lock().remove(name);
         partition.follower_log(position).truncate(offset, reason)
     }
 
-    /// Copies the records of one segment, and returns the next offset. Returns `None` if there is no space.
-    fn copy_part(
+    /// Returns whether the follower's truncation waits for space. Does not block.
+    pub(crate) fn is_blocked(&self, partition: &Partition) -> bool {
+        self.blocked.lock().contains_key(partition.name())
+    }
+
+    /// Returns the kind of the records from `offset` on, or `None` if they need no copy.
+    fn classify(
         &self,
         partition: &Partition,
-        from: Offset,
-        kind: SetAsideKind,
-        budget_bytes: &mut u64,
-    ) -> Result<Option<Offset>, PartitionError> {
-        let part = partition.read_log(|log| TailPart::first_from(log, from));
-        let Some(mut part) = part.ok_or(PartitionError::Offline)?? else {
-            return Ok(partition.log_end_offset().filter(|end| *end > from));
-        };
-        let dir = self.log_dir_of(partition).ok_or(PartitionError::Offline)?;
-        part.shorten(*budget_bytes);
-        part.shorten(self.make_space(dir, part.size_bytes()));
-        let last = part.offsets.end - 1;
-        let epoch = partition.inspect(|log| log.epochs().epoch_for_offset(last)).flatten();
-        let version = format!("{last}-{}", epoch.map_or(0, |epoch| epoch.0));
-        let path = dir.join(file_name(partition, part.offsets.start, &version, kind));
-        let bytes = part.size_bytes();
-        if bytes == 0 || last < from || !partition.has_space_for(bytes as usize) {
+        position: FetchPosition,
+        offset: Offset,
+        reason: TruncationReason,
+    ) -> Result<Option<SetAsideKind>, PartitionError> {
+        let found = partition.inspect(|log| (log.high_watermark(), log.epochs().epoch_for_offset(offset)));
+        let (high_watermark, epoch) = found.ok_or(PartitionError::Offline)?;
+        // The leader usually has the records after a suspected gap.
+        let is_refetch = reason == TruncationReason::SuspectRange;
+        if offset < high_watermark && !is_refetch {
+            return Ok(Some(SetAsideKind::Committed));
+        }
+        // Every election that can lose committed records removes all followers from the ISR.
+        if partition.is_in_sync_follower() {
             return Ok(None);
         }
-        if !self.reserve(&path, kind, bytes) {
-            // Another fetcher has taken the space, so plan this part again.
-            return Ok(Some(from));
+        let topic_id = partition.topic_id();
+        let progress = self.metadata.lock();
+        let registration = progress.image().topics.partition(topic_id, partition.name().partition);
+        let is_leader_complete = registration.zip(epoch).is_some_and(|(registration, epoch)| {
+            registration.leader_epoch >= position.leader_epoch && registration.has_only_clean_elections_after(epoch)
+        });
+        if is_leader_complete {
+            Ok((!is_refetch).then_some(SetAsideKind::Uncommitted))
+        } else {
+            Ok(Some(SetAsideKind::Unconfirmed))
         }
-        *budget_bytes -= bytes;
-        let copied = part.copy_to(&*self.context.io.disk, &path);
-        self.finish(&path, copied.is_ok());
-        match copied {
-            Err(LogError::OutOfSpace { .. }) => return Ok(None),
-            copied => copied?,
+    }
+
+    /// Copies the records from `offset` on. Returns `false` unless all of them fit.
+    fn copy_tail(&self, partition: &Partition, offset: Offset, kind: SetAsideKind) -> Result<bool, PartitionError> {
+        let dir = self.log_dir_of(partition).ok_or(PartitionError::Offline)?;
+        let plan = plan_files(partition, dir, offset, kind)?;
+        self.scan(dir);
+        // The files of an interrupted attempt are overwritten, so they need no further space.
+        let mut added_bytes = 0;
+        let mut charged_bytes = 0;
+        for planned in &plan {
+            let stored = self.files.lock().get(&planned.path).map(|file| file.bytes);
+            let charged = stored.map_or(0, |bytes| charge(bytes, self.bytes_max()));
+            added_bytes += planned.bytes.saturating_sub(stored.unwrap_or(0));
+            charged_bytes += charge(planned.bytes, self.bytes_max()).saturating_sub(charged);
         }
-        tracing::warn!(
-            "set aside the {} offsets {} to {last} of {}, which the leader may lack; read them with kafka-dump-log.sh \
-             --print-data-log --files {}",
-            kind.label(),
-            part.offsets.start,
-            partition.name(),
-            path.display()
-        );
-        Ok(Some(part.offsets.end))
+        if added_bytes > 0 && !(self.make_space(dir, charged_bytes) && partition.has_space_for(added_bytes as usize)) {
+            return Ok(false);
+        }
+        for PlannedFile { from, path, .. } in plan {
+            let Some(part) = read_part(partition, from)? else { break };
+            if !self.reserve(&path, kind, part.size_bytes()) {
+                return Ok(false);
+            }
+            let copied = part.copy_to(&*self.context.io.disk, &path);
+            self.finish(&path, copied.is_ok());
+            match copied {
+                Err(LogError::OutOfSpace { .. }) => return Ok(false),
+                copied => copied?,
+            }
+            tracing::warn!(
+                "set aside the {} offsets {} to {} of {}, which the leader may lack; read them with kafka-dump-log.sh \
+                 --print-data-log --files {}",
+                kind.label(),
+                part.offsets.start,
+                part.offsets.end - 1,
+                partition.name(),
+                path.display()
+            );
+        }
+        Ok(true)
     }
 
     /// Moves a file of batches that a reconciliation has removed, and returns its new path. Returns `None` if it stays.
@@ -171,7 +213,7 @@ impl SetAsideRecords {
         let dir = self.log_dir_of(partition)?;
         let kind = SetAsideKind::Unconfirmed;
         let path = dir.join(file_name(partition, Offset(base_offset.parse().ok()?), version, kind));
-        if bytes > self.bytes_max() || self.make_space(dir, bytes) < bytes || !self.reserve(&path, kind, bytes) {
+        if !self.make_space(dir, bytes) || !self.reserve(&path, kind, bytes) {
             return None;
         }
         let is_moved = disk.rename(file, &path).is_ok();
@@ -183,6 +225,10 @@ impl SetAsideRecords {
     /// removed. Blocks on disk I/O.
     pub(crate) fn refresh(&self) {
         let io = &self.context.io;
+        let now = io.clock.monotonic();
+        self.blocked
+            .lock()
+            .retain(|_, tried_at| now.since(*tried_at) < REFRESH_INTERVAL);
         let retention_ms = self.context.config().get(keys::KLAMM_SET_ASIDE_RETENTION_MS);
         for directory in self
             .directories
@@ -194,7 +240,7 @@ impl SetAsideRecords {
             for (path, file) in self.files_in(dir) {
                 let Some(written_at) = file.written_at else { continue };
                 let is_expired =
-                    file.kind == SetAsideKind::Unconfirmed && io.clock.wall().ms_since(written_at) > retention_ms;
+                    file.kind == SetAsideKind::Uncommitted && io.clock.wall().ms_since(written_at) > retention_ms;
                 if is_expired || io.disk.exists(&path).is_ok_and(|exists| !exists) {
                     self.remove(&path);
                 }
@@ -211,7 +257,7 @@ impl SetAsideRecords {
             .sum()
     }
 
-    /// Returns one clause for each log directory and kind of file.
+    /// Returns one clause for each log directory and kind of file, and one for the blocked followers.
     pub(crate) fn describe(&self) -> Vec<String> {
         let mut clauses = Vec::new();
         for dir in self
@@ -230,15 +276,23 @@ impl SetAsideRecords {
                 let advice = match kind {
                     SetAsideKind::Committed => "Read them with kafka-dump-log.sh, and then delete the files",
                     SetAsideKind::Unconfirmed => {
-                        "They may have been acknowledged with acks=1, or before an unclean election. The files expire"
+                        "They may have been committed. Check them with kafka-dump-log.sh, and then delete the files"
                     }
+                    SetAsideKind::Uncommitted => "Only acks=1 can have acknowledged them. The files expire",
                 };
                 let label = kind.label();
                 clauses.extend((bytes > 0).then(|| format!(
-                    "has set aside {bytes} bytes of {label} records that their leaders lack, in {}/*.{label}.log. {advice}",
+                    "has set aside {bytes} bytes of {label} records that their leaders may lack, in {}/*.{label}.log. {advice}",
                     dir.display()
                 )));
             }
+        }
+        let blocked = self.blocked.lock();
+        if let Some(first) = blocked.keys().next() {
+            let count = blocked.len();
+            clauses.push(format!(
+                "cannot set aside the records of {count} partition(s), such as {first}, {BLOCKED_ADVICE}"
+            ));
         }
         clauses
     }
@@ -287,32 +341,35 @@ impl SetAsideRecords {
         self.scanned.lock().insert(dir.to_owned());
     }
 
-    /// Deletes the oldest unconfirmed files until `bytes` fit, and returns the size that a new file may have.
-    fn make_space(&self, dir: &Path, bytes: u64) -> u64 {
+    /// Deletes the oldest uncommitted files until `bytes` fit, and returns whether they do. Deletes none if that cannot help.
+    fn make_space(&self, dir: &Path, bytes: u64) -> bool {
         self.scan(dir);
-        loop {
-            let files = self.files.lock();
-            let free_bytes = free_bytes(&files, Some(dir), self.bytes_max());
-            if free_bytes >= bytes {
-                return free_bytes;
-            }
-            let unconfirmed = files
-                .iter()
-                .filter(|(path, file)| file.kind == SetAsideKind::Unconfirmed && path.parent() == Some(dir));
-            let oldest = unconfirmed
-                .filter_map(|(path, file)| Some((file.written_at?, path)))
-                .min();
-            let oldest = oldest.map(|(_, path)| path.clone());
-            drop(files);
-            if !oldest.is_some_and(|path| self.remove(&path)) {
-                return free_bytes;
+        let bytes_max = self.bytes_max();
+        let mut files = self.files_in(dir);
+        let total = |files: &[(PathBuf, SetAsideFile)]| -> u64 {
+            files.iter().map(|(_, file)| charge(file.bytes, bytes_max)).sum()
+        };
+        let mut excess = (total(&files) + bytes).saturating_sub(bytes_max);
+        files.retain(|(_, file)| file.kind == SetAsideKind::Uncommitted && file.written_at.is_some());
+        if excess > 0 && total(&files) >= excess {
+            files.sort_by_key(|(_, file)| file.written_at);
+            for (path, file) in files {
+                if excess > 0 && self.remove(&path) {
+                    excess = excess.saturating_sub(charge(file.bytes, bytes_max));
+                }
             }
         }
+        excess == 0
     }
 
     fn reserve(&self, path: &Path, kind: SetAsideKind, bytes: u64) -> bool {
+        let bytes_max = self.bytes_max();
         let mut files = self.files.lock();
-        let fits = free_bytes(&files, path.parent(), self.bytes_max()) >= bytes;
+        let others = files
+            .iter()
+            .filter(|(other, _)| other.parent() == path.parent() && other.as_path() != path);
+        let used_bytes: u64 = others.map(|(_, file)| charge(file.bytes, bytes_max)).sum();
+        let fits = used_bytes + bytes <= bytes_max;
         if fits {
             files.insert(
                 path.to_owned(),
@@ -350,9 +407,36 @@ impl SetAsideRecords {
     }
 }
 
-fn free_bytes(files: &BTreeMap<PathBuf, SetAsideFile>, dir: Option<&Path>, bytes_max: u64) -> u64 {
-    let own = files.iter().filter(|(path, _)| path.parent() == dir);
-    bytes_max.saturating_sub(own.map(|(_, file)| file.bytes.max(bytes_max / FILES_MAX)).sum())
+/// Returns the part of the limit that a file of this size uses.
+fn charge(bytes: u64, bytes_max: u64) -> u64 {
+    bytes.max(bytes_max / FILES_MAX)
+}
+
+fn plan_files(
+    partition: &Partition,
+    dir: &Path,
+    mut from: Offset,
+    kind: SetAsideKind,
+) -> Result<Vec<PlannedFile>, PartitionError> {
+    let mut plan = Vec::new();
+    while let Some(part) = read_part(partition, from)? {
+        let last = part.offsets.end - 1;
+        let epoch = partition.inspect(|log| log.epochs().epoch_for_offset(last)).flatten();
+        let version = format!("{last}-{}", epoch.map_or(0, |epoch| epoch.0));
+        let path = dir.join(file_name(partition, part.offsets.start, &version, kind));
+        let bytes = part.size_bytes();
+        plan.push(PlannedFile { from, path, bytes });
+        from = part.offsets.end;
+    }
+    Ok(plan)
+}
+
+fn read_part(partition: &Partition, from: Offset) -> Result<Option<TailPart>, PartitionError> {
+    if partition.log_end_offset().is_some_and(|end| from >= end) {
+        return Ok(None);
+    }
+    let part = partition.read_log(|log| TailPart::first_from(log, from));
+    Ok(part.ok_or(PartitionError::Offline)??)
 }
 
 /// The offset comes first, because `kafka-dump-log.sh` parses it. `version` distinguishes different records at that offset.
@@ -373,3 +457,5 @@ const FILES_MAX: u64 = 16_384;
 /// Keeps a file name within 255 bytes.
 const TOPIC_CHARS_MAX: usize = 140;
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
+const BLOCKED_ADVICE: &str = "so their replication waits. Free disk space, move older set-aside files elsewhere, or restart \
+    with a higher klamm.set.aside.max.bytes. A limit of 0 discards the records";

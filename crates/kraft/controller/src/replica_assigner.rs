@@ -115,6 +115,7 @@ impl<'a> ReplicaAssigner<'a> {
             adding_replicas: UsuallyEmptyNodeList::default(),
             elr: UsuallyEmptyNodeList::default(),
             last_known_elr: UsuallyEmptyNodeList::default(),
+            clean_epochs: klamm_metadata::CleanEpochs::default(),
             leader_epoch: LeaderEpoch(0),
             partition_epoch: PartitionEpoch(0),
             leader_recovery_state: LeaderRecoveryState::Recovered,

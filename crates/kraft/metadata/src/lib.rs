@@ -39,7 +39,7 @@ pub use loader::MetadataLoader;
 pub use log_query::{LogQuery, LogReport};
 pub use log_summary::{LogRanking, LogSummary};
 pub use node_list::{NodeList, UsuallyEmptyNodeList};
-pub use partition::{LeaderRecoveryState, PartitionRegistration};
+pub use partition::{CleanEpochs, LeaderRecoveryState, PartitionRegistration};
 pub use quota_limits::{QuotaId, QuotaLimits};
 pub use snapshot::{acl_record, client_quota_record, record_version, scram_record};
 pub use topic::{PartitionCounts, TopicImage, TopicsImage};

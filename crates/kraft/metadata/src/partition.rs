@@ -29,7 +29,13 @@ pub struct PartitionRegistration {
     pub leader_epoch: LeaderEpoch,
     pub partition_epoch: PartitionEpoch,
     pub leader_recovery_state: LeaderRecoveryState,
+    pub clean_epochs: CleanEpochs,
 }
+
+/// The number of most recent leader epochs whose leader came from the ISR, without a leaderless interval. It counts only
+/// the records that this node has replayed, and no snapshot stores it, so all values compare as equal.
+#[derive(Clone, Copy, Debug, Default, Eq)]
+pub struct CleanEpochs(u16);
 
 /// Whether the leader was elected uncleanly and has not finished recovering (KIP-704).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -58,6 +64,7 @@ impl PartitionRegistration {
             leader_epoch: LeaderEpoch(record.leader_epoch),
             partition_epoch: PartitionEpoch(record.partition_epoch),
             leader_recovery_state: LeaderRecoveryState::from_value(record.leader_recovery_state)?,
+            clean_epochs: CleanEpochs::default(),
         })
     }
 
@@ -82,7 +89,15 @@ impl PartitionRegistration {
             NO_RECOVERY_STATE_CHANGE => self.leader_recovery_state,
             value => LeaderRecoveryState::from_value(value)?,
         };
+        let clean_epochs = if record.leader == NO_LEADER_CHANGE {
+            self.clean_epochs
+        } else if self.has_leader() && self.isr.contains(&leader) {
+            CleanEpochs(self.clean_epochs.0.saturating_add(1))
+        } else {
+            CleanEpochs::default()
+        };
         Ok(Self {
+            clean_epochs,
             directories,
             isr: apply_change(&self.isr, &record.isr),
             removing_replicas: apply_change(&self.removing_replicas, &record.removing_replicas),
@@ -130,6 +145,11 @@ impl PartitionRegistration {
         self.leader != NodeId::NONE
     }
 
+    /// Returns whether the replayed records prove that no election after `epoch` has lost a committed record.
+    pub fn has_only_clean_elections_after(&self, epoch: LeaderEpoch) -> bool {
+        (self.leader_epoch.0.saturating_sub(i32::from(self.clean_epochs.0))..=self.leader_epoch.0).contains(&epoch.0)
+    }
+
     pub fn preferred_leader(&self) -> NodeId {
         self.replicas.first().copied().unwrap_or(NodeId::NONE)
     }
@@ -146,6 +166,12 @@ impl PartitionRegistration {
     pub fn directory(&self, broker: NodeId) -> Option<Uuid> {
         let index = self.replicas.iter().position(|replica| *replica == broker)?;
         self.directories.get(index).copied()
+    }
+}
+
+impl PartialEq for CleanEpochs {
+    fn eq(&self, _: &Self) -> bool {
+        true
     }
 }
 

@@ -83,7 +83,7 @@ impl LogUpdater<'_> {
                 self.on_disk(partition, append).await
             }
             Ok(FollowerStep::Truncate(offset, reason)) => {
-                if fetched.diverging.is_some() {
+                if fetched.diverging.is_some() && !self.fetchers.set_aside.is_blocked(partition) {
                     tracing::info!(
                         target: "kafka.server.ReplicaFetcherThread",
                         "Truncating partition {} to {offset} due to leader epoch {} which ends at {}",

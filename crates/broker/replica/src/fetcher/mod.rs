@@ -35,6 +35,7 @@ use crate::failures::FailureHandler;
 use crate::fetcher_table::{FetcherId, FetcherTable};
 use crate::log_directories::LogDirectories;
 use crate::maintenance::{Checkpointer, Cleaner, Flusher};
+use crate::metadata_state::MetadataState;
 use crate::partition::{FetcherKind, Partition};
 use crate::set_aside::SetAsideRecords;
 use crate::throttle::Throttles;
@@ -65,7 +66,7 @@ pub(crate) struct Fetchers {
 impl Fetchers {
     pub(crate) fn new(
         context: &Arc<BrokerContext>,
-        cluster: &Arc<ClusterView>,
+        (cluster, metadata): (&Arc<ClusterView>, &Arc<MetadataState>),
         directories: &Arc<LogDirectories>,
         fetcher_table: &Arc<FetcherTable>,
         throttles: &Arc<Throttles>,
@@ -83,7 +84,7 @@ impl Fetchers {
             checkpointer: checkpointer.clone(),
             failures: failures.clone(),
             reconciler: Reconciler::new(cleaner),
-            set_aside: SetAsideRecords::new(context, directories),
+            set_aside: SetAsideRecords::new(context, directories, metadata),
             threads: OnceLock::new(),
         })
     }

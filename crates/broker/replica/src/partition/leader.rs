@@ -430,6 +430,7 @@ mod tests {
             adding_replicas: [].into_iter().collect(),
             elr: [].into_iter().collect(),
             last_known_elr: [].into_iter().collect(),
+            clean_epochs: klamm_metadata::CleanEpochs::default(),
             leader: NodeId(LEADER_ID),
             leader_epoch: LeaderEpoch(epoch),
             partition_epoch: PartitionEpoch(epoch),

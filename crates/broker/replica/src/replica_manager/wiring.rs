@@ -86,7 +86,7 @@ pub(super) fn build_manager(context: Arc<BrokerContext>, directories: Vec<Arc<Di
         closer: LogCloser::new(context, table, directories, move_table, checkpointer, failures),
         fetchers: Fetchers::new(
             context,
-            cluster,
+            (cluster, metadata),
             directories,
             fetcher_table,
             throttles,

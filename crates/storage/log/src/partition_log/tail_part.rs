@@ -7,7 +7,6 @@ use klamm_io::{Disk, FileHandle, OpenMode};
 use klamm_types::Offset;
 
 use super::PartitionLog;
-use crate::batch_reader::HeaderReader;
 use crate::error::{DiskContext, LogError, Result};
 
 /// The batches of one segment from some offset on.
@@ -45,22 +44,6 @@ impl TailPart {
 
     pub fn size_bytes(&self) -> u64 {
         u64::from(self.positions.end - self.positions.start)
-    }
-
-    /// Keeps only the whole batches within the first `bytes_max`. Blocks on disk I/O.
-    pub fn shorten(&mut self, bytes_max: u64) {
-        if self.size_bytes() <= bytes_max {
-            return;
-        }
-        let mut headers = HeaderReader::new(self.file.as_ref(), self.positions.start, self.positions.end);
-        self.positions.end = self.positions.start;
-        self.offsets.end = self.offsets.start;
-        while let Ok(Some((position, header))) = headers.next()
-            && u64::from(position - self.positions.start) <= bytes_max
-        {
-            self.positions.end = position;
-            self.offsets.end = header.base_offset();
-        }
     }
 
     /// Writes the batches durably to `path`, where an earlier attempt may have left some of them. Blocks on disk I/O.
