@@ -275,10 +275,11 @@ fn a_removed_segment_is_reported() {
         cluster.start_node(3).await.unwrap();
         sleep_seconds(8).await;
         let counts = [1, 2, 3].map(|broker| cluster.metric(broker, "klamm_log_replicas_with_missing_segments"));
-        assert_eq!(counts, [0, 1, 1]);
+        assert_eq!(counts, [0, 1, 0], "the restarted broker restores its segment");
+        assert!(read_files(&cluster, 3, "t-0", ".log") == read_files(&cluster, 1, "t-0", ".log"));
         let status = output(&cluster, "status", "").await;
         assert!(
-            status.contains("Broker 3 has no segment with the offsets 6 to 11 of t-0"),
+            status.contains("Broker 2 has no segment with the offsets 6 to 11 of t-0"),
             "{status}"
         );
     });
@@ -332,4 +333,19 @@ fn an_empty_segment_after_a_lost_tail_neither_wins_the_election_nor_blocks_the_i
             assert_eq!(cluster.read("t").await, records);
         });
     }
+}
+
+#[test]
+fn a_leader_with_a_gap_restores_it_from_a_shorter_log() {
+    sim::run(1, |simulation| async move {
+        let (mut cluster, records) = start(&simulation, "klamm.scrub.interval.ms=2000", 20).await;
+        restart(&mut cluster, &[0, 2, 3, 1], |cluster| {
+            lose_segment_data(cluster, 1, 12);
+            lose_tail(cluster, 2, "t-0", 19);
+            lose_tail(cluster, 3, "t-0", 10);
+        })
+        .await;
+        sleep_seconds(20).await;
+        assert_eq!(cluster.read("t").await, records);
+    });
 }

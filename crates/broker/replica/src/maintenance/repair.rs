@@ -1,5 +1,5 @@
-//! Repairs corrupt segments by fetching their records from another replica as a consumer. Any replica can serve such a
-//! fetch, including a Kafka broker.
+//! Repairs corrupt or incomplete segments by fetching their records from another replica as a consumer. Any replica can serve
+//! such a fetch, including a Kafka broker.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,8 +8,9 @@ use std::time::Duration;
 use klamm_client::{Connection, fetch_partition, fetch_topic, fetched_bytes, fetched_partition};
 use klamm_config::keys;
 use klamm_io::{LogRateLimiter, time};
-use klamm_log::{Corruption, LogError, OpenTransactions, PartitionLog, Repair};
+use klamm_log::{Corruption, LogError, MissingOffsets, OpenTransactions, PartitionLog, Repair};
 use klamm_protocol::messages::fetch_request::FetchRequest;
+use klamm_records::Batches;
 use klamm_types::{ErrorCode, NodeId, Offset};
 
 use super::Cleaner;
@@ -97,6 +98,67 @@ impl SegmentRepairer {
             );
         }
         false
+    }
+
+    /// Copies missing offsets from an in-sync replica that has them. Returns whether a copy was completed, even an unusable one.
+    pub(super) async fn fill_gap(&self, partition: &Arc<Partition>, missing: &MissingOffsets) -> bool {
+        let Some(_claim) = self.cleaner.claim_log(partition) else {
+            return false;
+        };
+        let Some(segment) = partition.inspect(|log| missing.fillable_segment(log)).flatten() else {
+            return false;
+        };
+        let name = partition.name();
+        let start = missing.0.start;
+        let mut has_copied = false;
+        for (replica, is_in_sync) in self.other_replicas(partition) {
+            if !is_in_sync {
+                break;
+            }
+            match self.fill_from(replica, partition, segment, start).await {
+                Ok(true) => {
+                    tracing::warn!(
+                        "restored missing records of {name} from offset {start} on from broker {replica}; reset the \
+                         consumers that have skipped them"
+                    );
+                    return true;
+                }
+                Ok(false) => has_copied = true,
+                Err(reason) => tracing::debug!(partition = %name, %replica, %reason, "cannot restore missing records"),
+            }
+        }
+        has_copied
+    }
+
+    /// Returns `false` if the replica's copy of the segment is unusable.
+    async fn fill_from(
+        &self,
+        replica: NodeId,
+        partition: &Arc<Partition>,
+        segment: Offset,
+        start: Offset,
+    ) -> Result<bool, RepairError> {
+        let connection = self.cluster.connect(replica, "repair").await?;
+        let records = self.fetch(&connection, partition, start, start).await?;
+        let first = Batches::new(&records)
+            .next()
+            .and_then(Result::ok)
+            .map(|batch| batch.first_offset());
+        if first != Some(start) {
+            return Err("the replica lacks the records too".to_owned());
+        }
+        let changed = || "the log has changed".to_owned();
+        let repair = self
+            .copy_segment(&connection, partition, segment, None)
+            .await?
+            .ok_or_else(changed)?;
+        let (is_usable, repair) = self.on_disk(move || Ok((repair.fills_gap(start), repair))).await?;
+        if !is_usable {
+            self.on_disk(move || repair.abandon()).await?;
+        } else if !self.swap_in(partition, repair).await? {
+            return Err(changed());
+        }
+        Ok(is_usable)
     }
 
     fn record_repair(&self, partition: &Partition, damage: &Corruption) {

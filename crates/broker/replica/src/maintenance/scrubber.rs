@@ -5,6 +5,7 @@
 //! Data read from disk for a fetch is verified too ([`Scrubber::check_region`]). A failure there notifies the
 //! scrubber, which handles the segment immediately.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -16,7 +17,7 @@ use klamm_types::Offset;
 
 use super::SegmentRepairer;
 use crate::context::BrokerContext;
-use crate::corrupt_segments::CorruptSegments;
+use crate::corrupt_segments::{CorruptSegments, SegmentKey};
 use crate::failures::FailureHandler;
 use crate::log_settings::mirror_state;
 use crate::missing_segments::MissingSegments;
@@ -73,6 +74,7 @@ impl Scrubber {
             tokio::select! {
                 biased;
                 () = scope.cancelled() => {}
+                () = scrubber.clone().fill_gaps() => {}
                 () = scrubber.run() => {}
             }
         });
@@ -106,11 +108,39 @@ impl Scrubber {
             let is_mirrored = mirror_state(&self.context.mirrors.borrow(), partition.topic_id()).is_some();
             let has_sealed_segments = partition.inspect(|log| log.segments().count() > 1) == Some(true);
             if has_sealed_segments && !is_mirrored && !partition.is_disk_hung() {
-                let scrubber = self.clone();
-                let partition = partition.clone();
-                let check = move || scrubber.missing_segments.check(&partition);
-                self.context.io.disk_threads.run(check).await;
+                self.check_for_gap(partition).await;
                 self.repair_due_segments().await;
+            }
+        }
+    }
+
+    async fn check_for_gap(self: &Arc<Self>, partition: &Arc<Partition>) {
+        let scrubber = self.clone();
+        let partition = partition.clone();
+        let check = move || scrubber.missing_segments.check(&partition);
+        self.context.io.disk_threads.run(check).await;
+    }
+
+    /// Retries independently of the rounds, because the replica with the records may join the ISR later.
+    async fn fill_gaps(self: Arc<Self>) {
+        // A segment is copied only once for each gap, because an unusable copy stays unusable.
+        let mut copied: BTreeSet<SegmentKey> = BTreeSet::new();
+        loop {
+            time::sleep(self.scrub_interval().min(RETRY_BACKOFF)).await;
+            let copied_before = std::mem::take(&mut copied);
+            for partition in self.missing_segments.partitions() {
+                if partition.is_disk_hung() {
+                    continue;
+                }
+                self.check_for_gap(&partition).await;
+                let Some(missing) = self.missing_segments.get(&partition) else {
+                    continue;
+                };
+                let key = (partition.topic_id(), partition.name().partition, missing.0.start);
+                if copied_before.contains(&key) || self.repairer.fill_gap(&partition, &missing).await {
+                    copied.insert(key);
+                    self.check_for_gap(&partition).await;
+                }
             }
         }
     }

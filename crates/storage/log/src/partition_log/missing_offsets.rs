@@ -31,4 +31,12 @@ impl MissingOffsets {
         }
         Ok(None)
     }
+
+    /// Returns the base offset of the segment that should have the offsets. Returns `None` for a compacted log, whose replicas
+    /// must not mix their segments.
+    pub fn fillable_segment(&self, log: &LogSnapshot) -> Option<Offset> {
+        let is_compacted = log.config.is_compact || log.status().cleaned_to.is_some();
+        let mut bases = log.segments.sealed().iter().map(|segment| segment.base_offset());
+        bases.rfind(|base| *base <= self.0.start).filter(|_| !is_compacted)
+    }
 }
