@@ -233,3 +233,24 @@ fn a_stale_clean_shutdown_marker_loses_no_leader_epoch() {
         assert_eq!(epochs, [0, 2, 2, 5]);
     }
 }
+
+#[test]
+fn a_lost_first_segment_does_not_advance_the_log_start_offset() {
+    for (log_start, segments) in [(0, 3), (2, 2)] {
+        let disk = disk_with(&[(0, 0), (1, 0), (2, 0), (3, 0), (4, 0)]);
+        disk.remove_file(&Path::new(DIR).join("00000000000000000000.log"))
+            .unwrap();
+        let state = OpenState {
+            log_start_offset: Offset(log_start),
+            ..after_shutdown(Offset(5))
+        };
+        for _ in 0..2 {
+            let mut log = open(&disk, state).unwrap();
+            assert_eq!(
+                (log.log_start_offset(), log.segments().count()),
+                (Offset(log_start), segments)
+            );
+            log.close().unwrap();
+        }
+    }
+}

@@ -11,7 +11,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
-use klamm_io::DirEntry;
+use klamm_io::{DirEntry, OpenMode};
 use klamm_types::{Offset, TopicPartition, Uuid};
 
 use super::compaction_gaps::{self, CompactionGaps};
@@ -274,6 +274,9 @@ impl LogLoader<'_> {
         if !snapshots.is_empty() {
             log.snapshots = ProducerSnapshots::new(snapshots).into();
         }
+        if self.state.is_clean && log.config.tiering.is_none() {
+            replace_lost_first_segment(&log.dir, &mut found, self.state.log_start_offset)?;
+        }
         for (base_offset, files) in found {
             if files.log.is_some() {
                 let options = log.dir.segment_options(&log.config);
@@ -422,6 +425,45 @@ impl LogLoader<'_> {
     }
 }
 
+/// Creates an empty segment if a cleanly closed log starts with an offset index that has no record file. Otherwise the loss
+/// would advance the log start offset, and the followers would delete their copies once this replica leads.
+fn replace_lost_first_segment(
+    dir: &PartitionDir,
+    found: &mut BTreeMap<Offset, ListedFiles>,
+    log_start: Offset,
+) -> Result<()> {
+    let first = found.iter().find(|(_, files)| files.log.is_some());
+    let first = first.map(|(offset, files)| (*offset, files.modified));
+    let Some((first, modified)) = first.filter(|(first, _)| log_start < *first) else {
+        return Ok(());
+    };
+    let Some((&base_offset, files)) = found.range_mut(..first).find(|(_, files)| files.offset_index.is_some()) else {
+        return Ok(());
+    };
+    let name = FileName::live(base_offset, FileKind::Log);
+    let path = dir.file(name);
+    tracing::error!(
+        path = %path.display(),
+        "the first segment is missing; replacing it with an empty one, so that the other replicas keep their records. \
+         Use kafka-delete-records.sh if they are not needed"
+    );
+    let file = dir.open(name, OpenMode::Create)?;
+    if modified.0 >= 0 {
+        // An empty segment expires by its modification time, which must not delay the retention of the next one.
+        file.set_modified(modified)
+            .disk("set the modification time of", &path)?;
+    }
+    for kind in [FileKind::OffsetIndex, FileKind::TimeIndex, FileKind::TransactionIndex] {
+        dir.remove(FileName::live(base_offset, kind))?;
+    }
+    *files = ListedFiles {
+        log: Some(0),
+        modified,
+        ..ListedFiles::NONE
+    };
+    dir.sync()
+}
+
 fn is_nonempty_log_file(entry: &DirEntry) -> bool {
     let is_log = |name: FileName| name.kind == FileKind::Log && name.state == FileState::Live;
     entry.len > 0 && FileName::parse(&entry.name).is_some_and(is_log)
@@ -502,7 +544,7 @@ fn remove_replaced(dir: &PartitionDir, listing: &[DirEntry], swap: &[FileName]) 
 /// The offset after the last batch of a swap file.
 fn end_of_swap(dir: &PartitionDir, name: FileName) -> Result<Offset> {
     let path = dir.file(name);
-    let file = dir.open(name, klamm_io::OpenMode::Read)?;
+    let file = dir.open(name, OpenMode::Read)?;
     let len = u32::try_from(file.len().disk("read the size of", &path)?).unwrap_or(u32::MAX);
     let mut headers = crate::batch_reader::HeaderReader::new(file.as_ref(), 0, len);
     let mut end = name.offset;
