@@ -2,15 +2,18 @@
 //!
 //! Any replica returns its log end offset to the debugging replica's ListOffsets request, and Klamm adds a summary. Kafka returns
 //! only the current leader epoch, so the last record's epoch takes a binary search: a fetch at the log end diverges before that
-//! offset exactly if its last fetched epoch is too old (KIP-595). These fetches need Read on the topic, but return no records.
+//! offset exactly if its last fetched epoch is too old (KIP-595). A last fetch checks that the log has a record at its end.
+//! These fetches need Read on the topic.
 
 use std::collections::BTreeMap;
 
-use klamm_client::{BrokerSender, ClientError, LATEST_TIMESTAMP, fetch_partition, fetch_topic, requests};
+use klamm_client::{
+    BrokerSender, ClientError, LATEST_TIMESTAMP, fetch_partition, fetch_topic, fetched_bytes, requests,
+};
 use klamm_metadata::LogSummary;
 use klamm_protocol::Decoder;
 use klamm_protocol::messages::fetch_request::{FetchPartition, FetchRequest};
-use klamm_protocol::messages::fetch_response::PartitionData;
+use klamm_protocol::messages::fetch_response::{FetchResponse, PartitionData};
 use klamm_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use klamm_protocol::private_tags::LOG_SUMMARY_TAG;
 use klamm_types::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicPartition, Uuid};
@@ -37,6 +40,7 @@ pub(crate) async fn probe_logs(
 ) -> Result<ProbedLogs, ClientError> {
     let mut logs = ProbedLogs::new();
     let mut searches = BTreeMap::new();
+    let mut unverified = BTreeMap::new();
     let response = brokers.send_request(broker.0, &list_ends(partitions), i16::MAX).await?;
     for topic in response.topics {
         for listed in topic.partitions {
@@ -67,13 +71,49 @@ pub(crate) async fn probe_logs(
                     continue;
                 };
                 match search.advance(&data).transpose() {
+                    Some(Ok(log)) if log.last_epoch().is_some() => drop(unverified.insert(name, log)),
                     Some(result) => drop(logs.insert(name, result)),
                     None => _ = searches.insert(name, search),
                 }
             }
         }
     }
+    while !unverified.is_empty() {
+        let response = brokers
+            .send_request(broker.0, &fetch_last_records(&unverified), FETCH_VERSION)
+            .await?;
+        unverified = verify_ends(&response, unverified, &mut logs);
+    }
     Ok(logs)
+}
+
+/// Adds the logs to `logs`, and returns those that need another fetch. After a power loss, Kafka's log end offset can be the
+/// base offset of an empty segment that follows a gap. The end of such a log is unknown, so its result is `CORRUPT_MESSAGE`.
+fn verify_ends(
+    response: &FetchResponse,
+    mut requested: BTreeMap<TopicPartition, LogSummary>,
+    logs: &mut ProbedLogs,
+) -> BTreeMap<TopicPartition, LogSummary> {
+    let mut remaining = BTreeMap::new();
+    // The size limits apply only after the first batch of a response.
+    let mut is_limited = false;
+    for topic in &response.responses {
+        for data in &topic.partitions {
+            let name = TopicPartition::new(&topic.topic, data.partition_index);
+            let Some(log) = requested.remove(&name) else { continue };
+            if data.error_code != 0 {
+                logs.insert(name, Err(ErrorCode(data.error_code)));
+            } else if !fetched_bytes(data).is_empty() {
+                is_limited = true;
+                logs.insert(name, Ok(log));
+            } else if is_limited {
+                remaining.insert(name, log);
+            } else {
+                logs.insert(name, Err(ErrorCode::CORRUPT_MESSAGE));
+            }
+        }
+    }
+    remaining
 }
 
 impl EpochSearch {
@@ -151,6 +191,51 @@ fn fetch_at_ends(searches: &BTreeMap<TopicPartition, EpochSearch>) -> FetchReque
     }
 }
 
+fn fetch_last_records(logs: &BTreeMap<TopicPartition, LogSummary>) -> FetchRequest {
+    let mut topics: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+    for (name, log) in logs {
+        let last = fetch_partition(name.partition.0, log.end.0 - 1, FETCH_BYTES_MAX);
+        topics.entry(&name.topic).or_default().push(last);
+    }
+    let topics = topics
+        .into_iter()
+        .map(|(name, partitions)| fetch_topic(name, Uuid::ZERO, partitions));
+    FetchRequest {
+        replica_id: FUTURE_REPLICA,
+        max_wait_ms: 0,
+        max_bytes: FETCH_BYTES_MAX,
+        topics: topics.collect(),
+        ..Default::default()
+    }
+}
+
 const DEBUGGING_REPLICA: i32 = -2;
+/// The only replica ID for which a Kafka follower returns records above its high watermark.
+const FUTURE_REPLICA: i32 = -3;
+const FETCH_BYTES_MAX: i32 = 8 << 20;
 /// The only version with both topic names and the last fetched epoch.
 const FETCH_VERSION: i16 = 12;
+
+#[cfg(test)]
+mod tests {
+    use klamm_protocol::messages::fetch_response::FetchableTopicResponse;
+
+    use super::*;
+
+    #[test]
+    fn a_log_without_a_record_at_its_end_is_not_compared() {
+        let name = TopicPartition::new("t", 0);
+        let log = LogSummary::new(Offset(150), Offset(150), std::iter::empty());
+        let response = FetchResponse {
+            responses: vec![FetchableTopicResponse {
+                topic: "t".to_owned(),
+                partitions: vec![PartitionData::default()],
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let mut logs = ProbedLogs::new();
+        assert!(verify_ends(&response, [(name.clone(), log)].into(), &mut logs).is_empty());
+        assert_eq!(logs.remove(&name), Some(Err(ErrorCode::CORRUPT_MESSAGE)));
+    }
+}

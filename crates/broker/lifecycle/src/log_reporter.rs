@@ -150,7 +150,9 @@ async fn probe_broker(
         .iter()
         .filter_map(|&query| match logs.remove(&name_of(&query)?)? {
             Ok(log) => Some(LogReport { query, log: Some(log) }),
-            Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => Some(LogReport { query, log: None }),
+            Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CORRUPT_MESSAGE) => {
+                Some(LogReport { query, log: None })
+            }
             Err(_) => None,
         });
     Some(reports.collect())
