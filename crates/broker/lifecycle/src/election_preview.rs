@@ -90,10 +90,41 @@ impl ElectionPreview {
         });
         let losses = Vec::from_iter(losses).join(" and ");
         let losses = if losses.is_empty() { "no records" } else { &losses };
+        let gap = if elected.intact_end < elected.end {
+            format!(
+                ". Consumers would skip the records in its gap at offset {}",
+                elected.intact_end
+            )
+        } else {
+            String::new()
+        };
         Some(format!(
-            "An unclean election by a Klamm controller would choose broker {leader}, and discard {losses}"
+            "An unclean election by a Klamm controller would choose broker {leader}, and discard {losses}{gap}"
         ))
     }
 }
 
 const TIMEOUT: Duration = Duration::from_secs(5);
+
+#[cfg(test)]
+mod tests {
+    use klamm_types::Offset;
+
+    use super::*;
+
+    #[test]
+    fn the_preview_names_the_gap_of_the_elected_log() {
+        let ranking = LogRanking {
+            replicas: &[NodeId(1), NodeId(2)],
+            isr: &[],
+            last_known_elr: &[NodeId(1)],
+        };
+        let mut preview = ElectionPreview::new(TopicPartition::new("t", 0), ranking);
+        for (broker, intact_end, end) in [(1, 110, 200), (2, 190, 190)] {
+            let log = LogSummary::new(Offset(end), Offset(intact_end), std::iter::empty());
+            preview.logs.insert(NodeId(broker), Ok(log));
+        }
+        let text = preview.describe_election().unwrap();
+        assert!(text.ends_with("its gap at offset 110"), "{text}");
+    }
+}
