@@ -26,7 +26,8 @@ def open_database(path: str) -> sqlite3.Connection:
 
 
 def apply_once(database: sqlite3.Connection, record: Message) -> None:
-    identity = f"{record.topic()}-{record.partition()}@{record.offset()}"
+    # After a power loss or an unclean election, new records reuse the offsets of lost ones in a later leader epoch.
+    identity = f"{record.topic()}-{record.partition()}@{record.offset()}/{record.leader_epoch()}"
     with database:  # one transaction
         is_new = database.execute("INSERT OR IGNORE INTO processed VALUES (?)", [identity]).rowcount == 1
         if is_new:

@@ -64,3 +64,11 @@ def test_a_redelivered_order_is_counted_once(klamm_broker: Broker) -> None:
     consume_queue(klamm_broker.bootstrap_servers, "orders", "totals", process, idle_seconds=5)
     assert len(deliveries) > 100
     assert database.execute("SELECT * FROM totals").fetchall() == [(0, 50), (1, 50)]
+
+
+def test_a_new_order_at_the_offset_of_a_lost_one_is_counted() -> None:
+    database = open_database(":memory:")
+    order = b'{"customer": 7, "cents": 1}'
+    for leader_epoch in [1, 2, 2]:
+        apply_once(database, Message(topic="orders", partition=0, offset=5, value=order, leader_epoch=leader_epoch))
+    assert database.execute("SELECT * FROM totals").fetchall() == [(7, 2)]
