@@ -5,10 +5,11 @@
 //! ```text
 //! FIRST_OFFSET.TOPIC-PARTITION.TOPIC_ID.VERSION.committed.log      starts below the replica's high watermark
 //! FIRST_OFFSET.TOPIC-PARTITION.TOPIC_ID.VERSION.uncommitted.log    every later election is known to have been clean
+//! FIRST_OFFSET.TOPIC-PARTITION.TOPIC_ID.VERSION.reconciled.log     removed by a reconciliation, with no known unclean election
 //! FIRST_OFFSET.TOPIC-PARTITION.TOPIC_ID.VERSION.unconfirmed.log    all others
 //! ```
-//! A checkpointed high watermark is seconds old, so unconfirmed records may have been committed too. Only uncommitted records
-//! are ever discarded. If others do not fit, the follower keeps its log and does not replicate.
+//! A checkpointed high watermark is seconds old, so unconfirmed records may have been committed too. A truncation waits for
+//! space only on evidence of a loss, because an ordinary failover must never keep a replica out of the ISR.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -19,7 +20,7 @@ use std::time::Duration;
 use klamm_config::keys;
 use klamm_io::{Monotonic, OpenMode, TaskKind};
 use klamm_log::{LogError, TailPart, TruncationReason};
-use klamm_types::{Offset, Timestamp, TopicPartition};
+use klamm_types::{LeaderEpoch, Offset, Timestamp, TopicPartition};
 use parking_lot::Mutex;
 
 use crate::context::BrokerContext;
@@ -46,6 +47,7 @@ pub(crate) enum SetAsideKind {
     Committed,
     Unconfirmed,
     Uncommitted,
+    Reconciled,
 }
 
 /// The planned copy of one segment's records. It holds no file descriptor, because a tail can have many segments.
@@ -64,13 +66,18 @@ struct SetAsideFile {
 }
 
 impl SetAsideKind {
-    pub(crate) const ALL: [Self; 3] = [Self::Committed, Self::Unconfirmed, Self::Uncommitted];
+    pub(crate) const ALL: [Self; 4] = [Self::Committed, Self::Unconfirmed, Self::Uncommitted, Self::Reconciled];
+
+    fn expires(self) -> bool {
+        matches!(self, Self::Uncommitted | Self::Reconciled)
+    }
 
     pub(crate) fn label(self) -> &'static str {
         match self {
             Self::Committed => "committed",
             Self::Unconfirmed => "unconfirmed",
             Self::Uncommitted => "uncommitted",
+            Self::Reconciled => "reconciled",
         }
     }
 }
@@ -98,7 +105,7 @@ impl SetAsideRecords {
     }
 
     /// Truncates a follower that has fetched at `position`, after copying the records that may have been committed. Returns
-    /// whether the checkpoints must be written. Fails with `DiskFull` while such records do not fit.
+    /// whether the checkpoints must be written. Fails with `DiskFull` while records that an election may have lost do not fit.
     pub(crate) fn truncate(
         &self,
         partition: &Partition,
@@ -111,7 +118,7 @@ impl SetAsideRecords {
             && let Some(kind) = self.classify(partition, position, offset, reason)?
             && !self.copy_tail(partition, offset, kind)?
         {
-            if kind != SetAsideKind::Uncommitted {
+            if kind == SetAsideKind::Committed || self.has_unclean_election_after(partition, offset) {
                 let now = self.context.io.clock.monotonic();
                 if self.blocked.lock().insert(name.clone(), now).is_none() {
                     tracing::error!("cannot set aside the records of {name} from offset {offset} on, {BLOCKED_ADVICE}");
@@ -119,7 +126,7 @@ impl SetAsideRecords {
                 return Err(PartitionError::DiskFull);
             }
             tracing::warn!(
-                "discarding the uncommitted records of {name} from offset {offset} on; check the free disk space and \
+                "discarding the diverging records of {name} from offset {offset} on; check the free disk space and \
                  klamm.set.aside.max.bytes"
             );
         }
@@ -130,6 +137,15 @@ impl SetAsideRecords {
     /// Returns whether the follower's truncation waits for space. Does not block.
     pub(crate) fn is_blocked(&self, partition: &Partition) -> bool {
         self.blocked.lock().contains_key(partition.name())
+    }
+
+    /// Returns whether an unclean election is known to have taken place after the record at `offset` was written.
+    fn has_unclean_election_after(&self, partition: &Partition, offset: Offset) -> bool {
+        let epoch = partition.inspect(|log| log.epochs().epoch_for_offset(offset)).flatten();
+        let topic_id = partition.topic_id();
+        let progress = self.metadata.lock();
+        let registration = progress.image().topics.partition(topic_id, partition.name().partition);
+        registration.is_some_and(|found| found.has_unclean_election_after(epoch.unwrap_or(LeaderEpoch::NONE)))
     }
 
     /// Returns the kind of the records from `offset` on, or `None` if they need no copy.
@@ -211,8 +227,13 @@ impl SetAsideRecords {
         let bytes = disk.open(file, OpenMode::Read).ok()?.len().ok()?;
         let (base_offset, version) = file.file_stem()?.to_str()?.split_once('-')?;
         let dir = self.log_dir_of(partition)?;
-        let kind = SetAsideKind::Unconfirmed;
-        let path = dir.join(file_name(partition, Offset(base_offset.parse().ok()?), version, kind));
+        let base_offset = Offset(base_offset.parse().ok()?);
+        let kind = if self.has_unclean_election_after(partition, base_offset) {
+            SetAsideKind::Unconfirmed
+        } else {
+            SetAsideKind::Reconciled
+        };
+        let path = dir.join(file_name(partition, base_offset, version, kind));
         if !self.make_space(dir, bytes) || !self.reserve(&path, kind, bytes) {
             return None;
         }
@@ -239,8 +260,7 @@ impl SetAsideRecords {
             self.scan(dir);
             for (path, file) in self.files_in(dir) {
                 let Some(written_at) = file.written_at else { continue };
-                let is_expired =
-                    file.kind == SetAsideKind::Uncommitted && io.clock.wall().ms_since(written_at) > retention_ms;
+                let is_expired = file.kind.expires() && io.clock.wall().ms_since(written_at) > retention_ms;
                 if is_expired || io.disk.exists(&path).is_ok_and(|exists| !exists) {
                     self.remove(&path);
                 }
@@ -279,6 +299,7 @@ impl SetAsideRecords {
                         "They may have been committed. Check them with kafka-dump-log.sh, and then delete the files"
                     }
                     SetAsideKind::Uncommitted => "Only acks=1 can have acknowledged them. The files expire",
+                    SetAsideKind::Reconciled => "They are usually deleted keys or aborted records. The files expire",
                 };
                 let label = kind.label();
                 clauses.extend((bytes > 0).then(|| format!(
@@ -341,7 +362,7 @@ impl SetAsideRecords {
         self.scanned.lock().insert(dir.to_owned());
     }
 
-    /// Deletes the oldest uncommitted files until `bytes` fit, and returns whether they do. Deletes none if that cannot help.
+    /// Deletes the oldest expiring files until `bytes` fit, and returns whether they do. Deletes none if that cannot help.
     fn make_space(&self, dir: &Path, bytes: u64) -> bool {
         self.scan(dir);
         let bytes_max = self.bytes_max();
@@ -350,7 +371,7 @@ impl SetAsideRecords {
             files.iter().map(|(_, file)| charge(file.bytes, bytes_max)).sum()
         };
         let mut excess = (total(&files) + bytes).saturating_sub(bytes_max);
-        files.retain(|(_, file)| file.kind == SetAsideKind::Uncommitted && file.written_at.is_some());
+        files.retain(|(_, file)| file.kind.expires() && file.written_at.is_some());
         if excess > 0 && total(&files) >= excess {
             files.sort_by_key(|(_, file)| file.written_at);
             for (path, file) in files {

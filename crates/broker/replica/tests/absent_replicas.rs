@@ -186,7 +186,7 @@ fn kept_batches(host: &SimHost) -> Vec<i64> {
     let dir = directory(0);
     let mut offsets = Vec::new();
     for entry in host.disk.list(&dir).unwrap() {
-        if entry.name.ends_with(".unconfirmed.log") {
+        if entry.name.ends_with(".reconciled.log") {
             let bytes = host.disk.read(&dir.join(entry.name)).unwrap();
             offsets.extend(Batches::new(&bytes).map(|batch| batch.unwrap().base_offset().0));
         }

@@ -32,10 +32,14 @@ pub struct PartitionRegistration {
     pub clean_epochs: CleanEpochs,
 }
 
-/// The number of most recent leader epochs whose leader came from the ISR, without a leaderless interval. It counts only
-/// the records that this node has replayed, and no snapshot stores it, so all values compare as equal.
+/// The most recent leader epochs that started without a loss of committed records. It covers only the records that this node
+/// has replayed, and no snapshot stores it, so all values compare as equal.
 #[derive(Clone, Copy, Debug, Default, Eq)]
-pub struct CleanEpochs(u16);
+pub struct CleanEpochs {
+    count: u8,
+    /// Whether the epoch before them is known to have started with an unclean election.
+    follows_unclean_election: bool,
+}
 
 /// Whether the leader was elected uncleanly and has not finished recovering (KIP-704).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -91,10 +95,8 @@ impl PartitionRegistration {
         };
         let clean_epochs = if record.leader == NO_LEADER_CHANGE {
             self.clean_epochs
-        } else if self.has_leader() && self.isr.contains(&leader) {
-            CleanEpochs(self.clean_epochs.0.saturating_add(1))
         } else {
-            CleanEpochs::default()
+            self.clean_epochs_after(leader, leader_recovery_state)
         };
         Ok(Self {
             clean_epochs,
@@ -110,6 +112,26 @@ impl PartitionRegistration {
             partition_epoch: PartitionEpoch(next_epoch("partition epoch", self.partition_epoch.0)?),
             leader_recovery_state,
         })
+    }
+
+    fn clean_epochs_after(&self, leader: NodeId, state: LeaderRecoveryState) -> CleanEpochs {
+        let was_in_sync = self.isr.contains(&leader);
+        let is_recovered = state == LeaderRecoveryState::Recovered;
+        // The end of a reassignment can add a replica to the ISR and elect it in one record.
+        let is_failover = self.has_leader() && (was_in_sync || is_recovered);
+        if is_failover || leader == NodeId::NONE || self.elr.contains(&leader) {
+            let before = self.clean_epochs;
+            return CleanEpochs {
+                count: before.count.saturating_add(1),
+                follows_unclean_election: before.follows_unclean_election && before.count < u8::MAX,
+            };
+        }
+        // Without ELR, a Kafka controller does not record whether the last member of the ISR has crashed.
+        let is_unknown = was_in_sync && is_recovered && self.leader_recovery_state == state;
+        CleanEpochs {
+            count: 0,
+            follows_unclean_election: !is_unknown,
+        }
     }
 
     /// Returns the record that restores this partition, omitting fields that `version` does not support.
@@ -147,7 +169,16 @@ impl PartitionRegistration {
 
     /// Returns whether the replayed records prove that no election after `epoch` has lost a committed record.
     pub fn has_only_clean_elections_after(&self, epoch: LeaderEpoch) -> bool {
-        (self.leader_epoch.0.saturating_sub(i32::from(self.clean_epochs.0))..=self.leader_epoch.0).contains(&epoch.0)
+        (self.oldest_known_epoch()..=self.leader_epoch).contains(&epoch)
+    }
+
+    /// Returns whether the replayed records show an election after `epoch` that may have lost committed records.
+    pub fn has_unclean_election_after(&self, epoch: LeaderEpoch) -> bool {
+        self.clean_epochs.follows_unclean_election && epoch < self.oldest_known_epoch()
+    }
+
+    fn oldest_known_epoch(&self) -> LeaderEpoch {
+        LeaderEpoch(self.leader_epoch.0.saturating_sub(i32::from(self.clean_epochs.count)))
     }
 
     pub fn preferred_leader(&self) -> NodeId {
@@ -246,3 +277,45 @@ fn invalid_directories(topic_id: Uuid, partition: i32) -> ReplayError {
 const NO_LEADER_CHANGE: i32 = -2;
 /// The value of `PartitionChangeRecord::leader_recovery_state` that means "unchanged".
 const NO_RECOVERY_STATE_CHANGE: i8 = -1;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_replayed_unclean_election_is_evidence_of_a_loss() {
+        for (case, leaders, expected) in [
+            ("failover", vec![2], (true, false)),
+            ("reassignment", vec![4], (true, false)),
+            ("eligible replica", vec![-1, 3], (true, false)),
+            ("restart without ELR", vec![-1, 1], (false, false)),
+            ("unclean election and failover", vec![-1, 4, 2], (false, true)),
+        ] {
+            let record = PartitionRecord {
+                partition_id: 0,
+                replicas: vec![1, 2, 3, 4],
+                isr: vec![1, 2],
+                eligible_leader_replicas: Some(vec![3]),
+                leader: 1,
+                leader_epoch: 5,
+                ..Default::default()
+            };
+            let verdict = |partition: &PartitionRegistration, epoch: LeaderEpoch| {
+                (
+                    partition.has_only_clean_elections_after(epoch),
+                    partition.has_unclean_election_after(epoch),
+                )
+            };
+            let mut partition = PartitionRegistration::from_record(&record).unwrap();
+            assert_eq!(verdict(&partition, LeaderEpoch(4)), (false, false), "snapshot");
+            for leader in leaders {
+                let change = PartitionChangeRecord {
+                    leader,
+                    ..Default::default()
+                };
+                partition = partition.merge(&change).unwrap();
+            }
+            assert_eq!(verdict(&partition, LeaderEpoch(5)), expected, "{case}");
+        }
+    }
+}
