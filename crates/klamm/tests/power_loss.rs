@@ -349,3 +349,25 @@ fn a_leader_with_a_gap_restores_it_from_a_shorter_log() {
         assert_eq!(cluster.read("t").await, records);
     });
 }
+
+#[test]
+fn a_leader_sets_aside_the_records_that_other_replicas_have_in_its_gap() {
+    for policy in ["delete", "compact"] {
+        sim::run(1, |simulation| async move {
+            let properties = format!("log.cleanup.policy={policy}\nlog.cleaner.min.compaction.lag.ms=3600000");
+            let (mut cluster, _) = start(&simulation, &properties, 20).await;
+            let segments = files(&cluster, 1, "t-0", ".log");
+            let lost = cluster.hosts[1].disk.read(&segments[2]).unwrap();
+            restart(&mut cluster, &[0, 2, 3, 1], |cluster| {
+                lose_segment_data(cluster, 1, 12);
+                lose_tail(cluster, 2, "t-0", 19);
+                lose_tail(cluster, 3, "t-0", 10);
+            })
+            .await;
+            sleep_seconds(10).await;
+            assert_eq!(read_files(&cluster, 1, "", ".unconfirmed.log"), lost, "{policy}");
+            let status = output(&cluster, "status", "").await;
+            assert!(status.contains("Broker 1 has set aside"), "{status}");
+        });
+    }
+}

@@ -19,7 +19,7 @@ use crate::failures::FailureHandler;
 use crate::incomplete_logs::IncompleteLogs;
 use crate::loading::{LoadProgress, LoadingStatus, OpenOutcome};
 use crate::log_directories::LogDirectories;
-use crate::maintenance::Checkpointer;
+use crate::maintenance::{Checkpointer, GapCopier};
 use crate::metadata_state::MetadataState;
 use crate::moves::DirectoryMoves;
 use crate::partition::{FlushQueue, Partition};
@@ -226,6 +226,7 @@ pub(crate) struct LogOpener {
     pub(crate) moves: Arc<DirectoryMoves>,
     pub(crate) strays: Arc<StrayDirectories>,
     pub(crate) incomplete_logs: Arc<IncompleteLogs>,
+    pub(crate) gap_copier: Arc<GapCopier>,
     pub(crate) flush_queue: Arc<FlushQueue>,
     pub(crate) checkpointer: Arc<Checkpointer>,
     pub(crate) failures: Arc<FailureHandler>,
@@ -406,6 +407,7 @@ impl LogOpener {
         let known = directory.high_watermark(name);
         log.set_high_watermark(known.max(log.log_start_offset()).min(log.log_end_offset()));
         let config = opening.settings.1;
+        let gaps = log.suspect_gaps();
         let partition = Partition::new(
             name.clone(),
             opening.topic_id,
@@ -415,7 +417,9 @@ impl LogOpener {
             config,
             self.flush_queue.clone(),
         );
-        Ok(Arc::new(partition))
+        let partition = Arc::new(partition);
+        self.gap_copier.watch(&partition, gaps);
+        Ok(partition)
     }
 
     fn open_log(&self, opening: &Opening, progress: &LoadProgress) -> Result<PartitionLog, LogError> {

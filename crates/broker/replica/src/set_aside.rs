@@ -13,6 +13,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -219,6 +220,33 @@ impl SetAsideRecords {
             );
         }
         Ok(true)
+    }
+
+    /// Stores batches that another replica has in a gap of this log. Returns the reason for a failure.
+    pub(crate) fn store(&self, partition: &Partition, offsets: Range<Offset>, records: &[u8]) -> Result<(), String> {
+        let dir = self.log_dir_of(partition).ok_or("the log directory is offline")?;
+        let kind = SetAsideKind::Unconfirmed;
+        let bytes = records.len() as u64;
+        let last = offsets.end - 1;
+        let path = dir.join(file_name(partition, offsets.start, &format!("{last}-gap{bytes}"), kind));
+        self.scan(dir);
+        if self.bytes_max() == 0 || self.files.lock().contains_key(&path) {
+            return Ok(());
+        }
+        if !(self.make_space(dir, bytes) && partition.has_space_for(records.len()) && self.reserve(&path, kind, bytes))
+        {
+            return Err("the disk is full, or klamm.set.aside.max.bytes is reached".to_owned());
+        }
+        let written = self.context.io.disk.replace(&path, records);
+        self.finish(&path, written.is_ok());
+        written.map_err(|error| error.to_string())?;
+        tracing::warn!(
+            "set aside the offsets {} to {last} of {}, which this replica lacked when it was elected, in {}",
+            offsets.start,
+            partition.name(),
+            path.display()
+        );
+        Ok(())
     }
 
     /// Moves a file of batches that a reconciliation has removed, and returns its new path. Returns `None` if it stays.

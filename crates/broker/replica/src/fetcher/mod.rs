@@ -35,7 +35,6 @@ use crate::failures::FailureHandler;
 use crate::fetcher_table::{FetcherId, FetcherTable};
 use crate::log_directories::LogDirectories;
 use crate::maintenance::{Checkpointer, Cleaner, Flusher};
-use crate::metadata_state::MetadataState;
 use crate::partition::{FetcherKind, Partition};
 use crate::set_aside::SetAsideRecords;
 use crate::throttle::Throttles;
@@ -66,7 +65,7 @@ pub(crate) struct Fetchers {
 impl Fetchers {
     pub(crate) fn new(
         context: &Arc<BrokerContext>,
-        (cluster, metadata): (&Arc<ClusterView>, &Arc<MetadataState>),
+        (cluster, set_aside): (&Arc<ClusterView>, &Arc<SetAsideRecords>),
         directories: &Arc<LogDirectories>,
         fetcher_table: &Arc<FetcherTable>,
         throttles: &Arc<Throttles>,
@@ -84,7 +83,7 @@ impl Fetchers {
             checkpointer: checkpointer.clone(),
             failures: failures.clone(),
             reconciler: Reconciler::new(cleaner),
-            set_aside: SetAsideRecords::new(context, directories, metadata),
+            set_aside: set_aside.clone(),
             threads: OnceLock::new(),
         })
     }

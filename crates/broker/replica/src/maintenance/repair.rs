@@ -181,7 +181,7 @@ impl SegmentRepairer {
 
     /// Returns the other replicas and whether each is in sync, starting with those that are. A reconciling follower cannot join
     /// the ISR before the repair.
-    fn other_replicas(&self, partition: &Partition) -> Vec<(NodeId, bool)> {
+    pub(super) fn other_replicas(&self, partition: &Partition) -> Vec<(NodeId, bool)> {
         let progress = self.metadata.lock();
         let topics = &progress.image().topics;
         let Some(registration) = topics.partition(partition.topic_id(), partition.name().partition) else {
@@ -376,7 +376,7 @@ impl SegmentRepairer {
         Err(format!("the replica returns no records at offset {from}"))
     }
 
-    async fn fetch(
+    pub(super) async fn fetch(
         &self,
         connection: &Connection,
         partition: &Partition,

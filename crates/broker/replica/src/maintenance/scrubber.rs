@@ -15,7 +15,7 @@ use klamm_io::{TaskKind, Tasks, time};
 use klamm_log::{Corruption, FileRegion, LogError, Scrub, ScrubStep};
 use klamm_types::Offset;
 
-use super::SegmentRepairer;
+use super::{GapCopier, SegmentRepairer};
 use crate::context::BrokerContext;
 use crate::corrupt_segments::{CorruptSegments, SegmentKey};
 use crate::failures::FailureHandler;
@@ -31,6 +31,7 @@ pub(crate) struct Scrubber {
     table: Arc<TopicTable>,
     corrupt_segments: Arc<CorruptSegments>,
     repairer: Arc<SegmentRepairer>,
+    gap_copier: Arc<GapCopier>,
     failures: Arc<FailureHandler>,
     checked_bytes: AtomicU64,
     pub(crate) missing_segments: MissingSegments,
@@ -42,6 +43,7 @@ impl Scrubber {
         table: &Arc<TopicTable>,
         corrupt_segments: &Arc<CorruptSegments>,
         repairer: &Arc<SegmentRepairer>,
+        gap_copier: &Arc<GapCopier>,
         failures: &Arc<FailureHandler>,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -49,6 +51,7 @@ impl Scrubber {
             table: table.clone(),
             corrupt_segments: corrupt_segments.clone(),
             repairer: repairer.clone(),
+            gap_copier: gap_copier.clone(),
             failures: failures.clone(),
             checked_bytes: AtomicU64::default(),
             missing_segments: MissingSegments::default(),
@@ -74,6 +77,7 @@ impl Scrubber {
             tokio::select! {
                 biased;
                 () = scope.cancelled() => {}
+                () = scrubber.gap_copier.clone().run(scrubber.repairer.clone()) => {}
                 () = scrubber.clone().fill_gaps() => {}
                 () = scrubber.run() => {}
             }

@@ -21,8 +21,8 @@ use crate::isr::IsrTracker;
 use crate::loading::LoadingStatus;
 use crate::log_directories::LogDirectories;
 use crate::maintenance::{
-    Checkpointer, Cleaner, DiskSpaceMonitor, Flusher, LogDeleter, Retention, Scrubber, SegmentRepairer, StrayCollector,
-    TopicIdSyncer, WritebackPacer,
+    Checkpointer, Cleaner, DiskSpaceMonitor, Flusher, GapCopier, LogDeleter, Retention, Scrubber, SegmentRepairer,
+    StrayCollector, TopicIdSyncer, WritebackPacer,
 };
 use crate::metadata_state::MetadataState;
 use crate::move_table::MoveTable;
@@ -30,6 +30,7 @@ use crate::moves::{DirectoryMoves, MoveState};
 use crate::opening::LogOpener;
 use crate::partition::FlushQueue;
 use crate::readiness::Readiness;
+use crate::set_aside::SetAsideRecords;
 use crate::strays::StrayDirectories;
 use crate::throttle::Throttles;
 use crate::topic_table::TopicTable;
@@ -49,6 +50,8 @@ struct SharedState {
     flush_queue: Arc<FlushQueue>,
     failures: Arc<FailureHandler>,
     readiness: Arc<Readiness>,
+    set_aside: Arc<SetAsideRecords>,
+    gap_copier: Arc<GapCopier>,
 }
 
 pub(super) fn build_manager(context: Arc<BrokerContext>, directories: Vec<Arc<Directory>>) -> ReplicaManager {
@@ -86,7 +89,7 @@ pub(super) fn build_manager(context: Arc<BrokerContext>, directories: Vec<Arc<Di
         closer: LogCloser::new(context, table, directories, move_table, checkpointer, failures),
         fetchers: Fetchers::new(
             context,
-            (cluster, metadata),
+            (cluster, &shared.set_aside),
             directories,
             fetcher_table,
             throttles,
@@ -120,6 +123,8 @@ impl SharedState {
         let move_table = Arc::default();
         let fetcher_table = Arc::default();
         let corrupt_segments = Arc::default();
+        let cluster = ClusterView::new(&context);
+        let set_aside = SetAsideRecords::new(&context, &directories, &metadata);
         Self {
             failures: FailureHandler::new(
                 &context,
@@ -131,7 +136,9 @@ impl SharedState {
                 &corrupt_segments,
             ),
             readiness: Readiness::new(&table),
-            cluster: ClusterView::new(&context),
+            gap_copier: GapCopier::new(&context, &cluster, &set_aside),
+            cluster,
+            set_aside,
             throttles: Arc::new(Throttles::new(&context.config())),
             flush_queue: Arc::default(),
             context,
@@ -169,7 +176,14 @@ impl SharedState {
         );
         let repairer = SegmentRepairer::new(context, &self.cluster, &self.metadata, &cleaner, failures);
         Maintenance {
-            scrubber: Scrubber::new(context, table, &self.corrupt_segments, &repairer, failures),
+            scrubber: Scrubber::new(
+                context,
+                table,
+                &self.corrupt_segments,
+                &repairer,
+                &self.gap_copier,
+                failures,
+            ),
             topic_ids: TopicIdSyncer::new(context, directories, failures),
             disk_space: DiskSpaceMonitor::new(context, directories, &retention, &deleter, failures),
             stray_collector: StrayCollector::new(context, directories, &self.metadata, &self.cluster, &deleter),
@@ -215,6 +229,7 @@ impl SharedState {
             failures: self.failures.clone(),
             checkpointer: checkpointer.clone(),
             moves: moves.clone(),
+            gap_copier: self.gap_copier.clone(),
             strays: strays.clone(),
             incomplete_logs: IncompleteLogs::new(&self.directories, checkpointer, &self.failures),
             loading: Arc::new(watch::Sender::new(LoadingStatus::default())),

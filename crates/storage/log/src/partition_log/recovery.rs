@@ -67,6 +67,15 @@ impl PartitionLog {
         self.suspect_range().map(|range| range.start)
     }
 
+    /// Returns the suspect ranges that are gaps between segments.
+    pub fn suspect_gaps(&self) -> Vec<Range<Offset>> {
+        let ranges = self.suspect_ranges.iter();
+        ranges
+            .filter(|range| range.end <= self.log_end_offset)
+            .cloned()
+            .collect()
+    }
+
     /// Returns the start of a suspect gap that only empty segments follow. A power loss soon after a roll leaves such a gap,
     /// because a file system can persist the new file's name before the previous file's data.
     pub fn trailing_gap_offset(&self) -> Option<Offset> {
