@@ -29,7 +29,8 @@ pub struct PowerCut {
 pub struct SurvivingLog {
     /// The values by offset, up to the first gap or invalid batch.
     pub records: BTreeMap<i64, ValueId>,
-    pub has_gap: bool,
+    /// The offsets that are missing between segments.
+    pub gaps: Vec<Range<i64>>,
 }
 
 /// Cuts the power of all nodes, or of the rack of `node`. The nodes return in any order, but within [`RECOVERY_TIMEOUT`].
@@ -77,9 +78,14 @@ fn read_log(disk: &SimDisk, dir: &Path) -> SurvivingLog {
     for segment in server::segments(disk, dir) {
         let base_offset = holes::base_offset(&segment);
         let end = end.get_or_insert(base_offset);
-        log.has_gap = *end != base_offset;
-        if log.has_gap {
-            break;
+        if *end != base_offset {
+            // Overlapping segments leave the rest of the log unknown.
+            log.gaps.push(if *end < base_offset {
+                *end..base_offset
+            } else {
+                base_offset..i64::MAX
+            });
+            *end = base_offset;
         }
         let bytes = disk.read(&segment).unwrap_or_default();
         let mut valid_bytes = 0;
@@ -88,7 +94,9 @@ fn read_log(disk: &SimDisk, dir: &Path) -> SurvivingLog {
             let Some(Ok(mut records)) = is_valid.then(|| batch.records(&DecompressionLimits::default())) else {
                 break;
             };
-            while let Ok(Some(record)) = records.next_record() {
+            while log.gaps.is_empty()
+                && let Ok(Some(record)) = records.next_record()
+            {
                 log.records.extend(
                     record
                         .value

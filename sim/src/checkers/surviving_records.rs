@@ -1,7 +1,7 @@
 //! Checks that a power cut loses no committed record that any replica still has.
 //!
 //! The first read of the whole log after the cut must have each such record. The rule does not apply with unclean elections, which
-//! wait for no stopped broker, or if a leader's log has a gap, because then no single log has all records.
+//! wait for no stopped broker. It exempts the offsets in a leader's gaps, whose records may only be set aside.
 
 use super::partition_history::{Fact, PartitionHistory};
 use crate::durability::{Acks, StopKind};
@@ -42,9 +42,10 @@ fn compare(history: &PartitionHistory<'_>, cut: &PowerCut) -> Option<Result<u64,
     let leaders = registrations
         .iter()
         .flat_map(|entry| entry.last_known_elr.nodes().chain([entry.leader]));
-    let has_gap = leaders
+    let gaps: Vec<_> = leaders
         .filter_map(|leader| cut.logs.get(&leader))
-        .any(|log| log.has_gap);
+        .flat_map(|log| &log.gaps)
+        .collect();
     let stops = history
         .state
         .stops
@@ -53,7 +54,7 @@ fn compare(history: &PartitionHistory<'_>, cut: &PowerCut) -> Option<Result<u64,
     let other_loss_at = stops
         .map(|stop| stop.at)
         .rfind(|at| *at < read_at && !cut.during.contains(at));
-    if has_gap || history.partition.durability_config.allows_unclean_elections {
+    if history.partition.durability_config.allows_unclean_elections {
         return None;
     }
     let mut logs = Vec::from_iter(&cut.logs);
@@ -64,6 +65,7 @@ fn compare(history: &PartitionHistory<'_>, cut: &PowerCut) -> Option<Result<u64,
             && Some(fact.since) > other_loss_at
             && fact.until < cut.during.end
             && !is_deleted
+            && !gaps.iter().any(|gap| gap.contains(&fact.offset))
     };
     let mut rescued = 0;
     for Fact { offset, value, .. } in history.facts.iter().filter(is_expected) {
