@@ -371,3 +371,18 @@ fn a_leader_sets_aside_the_records_that_other_replicas_have_in_its_gap() {
         });
     }
 }
+
+#[test]
+fn a_clean_restart_before_the_election_keeps_a_gap_suspect() {
+    sim::run(1, |simulation| async move {
+        let (mut cluster, records) = start(&simulation, "", 20).await;
+        restart(&mut cluster, &[0, 1], |cluster| lose_segment_data(cluster, 1, 12)).await;
+        cluster.stop(1).await;
+        for broker in 1..=3 {
+            cluster.start_node(broker).await.unwrap();
+        }
+        sleep_seconds(5).await;
+        assert_eq!(cluster.read("t").await, records);
+        assert!(has_caught_up(&cluster, 1));
+    });
+}

@@ -104,6 +104,10 @@ impl LogCloser {
         for (partition, plan) in partitions.into_iter().zip(&plans) {
             self.failures
                 .run_on_log(partition, |log| log.finish_close(plan, Ok(())));
+            // Only another recovery finds the gap again, and the replica must not report a complete log.
+            if partition.inspect(|log| log.status().suspect_offset.is_some()) == Some(true) {
+                own.mark_unclosed();
+            }
         }
     }
 

@@ -160,7 +160,6 @@ impl PartitionLog {
     pub fn finish_close(&mut self, plan: &ClosePlan, outcome: Result<()>) -> Result<()> {
         self.health.fail_on_disk_error(outcome)?;
         self.flush_state.advance_recovery_point(plan.up_to);
-        self.suspect_ranges.reset();
         self.health.close("the log was closed");
         Ok(())
     }
