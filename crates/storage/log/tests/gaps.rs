@@ -254,3 +254,26 @@ fn a_lost_first_segment_does_not_advance_the_log_start_offset() {
         }
     }
 }
+
+/// A roll syncs the directory first, so a later segment never outlives the name of an earlier one.
+#[test]
+fn a_power_loss_alone_never_advances_the_log_start_offset() {
+    for seed in 0..200 {
+        let disk = SimDisk::new(seed);
+        let mut log = open(&disk, OpenState::default()).unwrap();
+        disk.make_durable();
+        for offset in 0..3 {
+            let mut builder = BatchBuilder::new(batches::replicated(Offset(offset), 0));
+            builder.push(NOW, None, Some(&[7; 400]));
+            log.append_as_follower(&builder.build(), LeaderEpoch(0)).unwrap();
+        }
+        assert_eq!(log.segments().count(), 2);
+        drop(log);
+        disk.lose_power();
+        assert_eq!(
+            open(&disk, unclean(0)).unwrap().log_start_offset(),
+            Offset(0),
+            "seed {seed}"
+        );
+    }
+}
