@@ -386,3 +386,20 @@ fn a_clean_restart_before_the_election_keeps_a_gap_suspect() {
         assert!(has_caught_up(&cluster, 1));
     });
 }
+
+#[test]
+fn a_dry_run_rejects_an_unknown_partition_and_an_unreachable_leader() {
+    sim::run(1, |simulation| async move {
+        let properties = "klamm.self.healing.enable=false\nbroker.session.timeout.ms=120000";
+        let (mut cluster, _) = start(&simulation, properties, 1).await;
+        let dry_run = async |cluster: &Cluster, partition: i32| {
+            let arguments = format!("--election-type unclean --topic t --partition {partition} --dry-run");
+            output(cluster, "leader-election", &arguments).await
+        };
+        assert!(dry_run(&cluster, 0).await.contains("found 0"));
+        assert!(dry_run(&cluster, 7).await.contains("Partition t-7 does not exist"));
+        cluster.hosts[1].power_off();
+        let text = dry_run(&cluster, 0).await;
+        assert!(text.contains("broker 1 is still a leader"), "{text}");
+    });
+}
