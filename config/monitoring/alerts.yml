@@ -112,6 +112,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} corrupt segments that have not been repaired from another replica."
           action: Check the disk, and follow "Data corruption" in docs/operating/disk-failures.md.
+      - alert: RecordsSetAside
+        expr: klamm_log_set_aside_bytes{kind=~"committed|unconfirmed"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has set aside {{ $value }} bytes of {{ $labels.kind }} records that their partitions may lack."
+          action: Run klamm status, and follow "Set-aside records" in docs/operating/power-loss.md.
       - alert: PartitionsUncleanable
         expr: kafka_log_logcleanermanager_uncleanable_partitions_count > 0
         for: 15m
