@@ -58,7 +58,7 @@ impl<'a> Commands<'a> {
         tokio::select! {
             biased;
             () = stopped => {}
-            _ = self.run("promote", &options) => {}
+            _ = self.run("promote --follow-log-start", &options) => {}
         }
         self.shell.host.kill();
         self.run("promote", &format!("{options} --cancel")).await

@@ -21,7 +21,7 @@ pub(super) struct MirroredTopic<'a> {
     pub(super) commands: Commands<'a>,
     world: &'a World,
     topic: Topic,
-    /// Whether the copy may delete the records that the source has deleted, which every promotion does.
+    /// Whether the copy may delete the records that the source has deleted, which [`Self::promote`] requests.
     follows_log_start: bool,
     /// Whether the source may have removed or replaced records, which alone excuses a gap or a failure.
     may_fail: bool,
@@ -164,10 +164,10 @@ impl<'a> MirroredTopic<'a> {
             );
         }
         let is_promoted = eventually("promote", async || {
-            let mut result = self.run("promote").await;
+            let mut result = self.run("promote --follow-log-start").await;
             // The source can compact a transaction while a fault or a pause keeps it open in the copy.
             if self.topic.is_compacted() && result.has_only_unproven_transactions() {
-                let options = format!("--topics {} --accept-gaps", self.topic.name());
+                let options = format!("--topics {} --follow-log-start --accept-gaps", self.topic.name());
                 result = self.commands.run("promote", &options).await;
             }
             if result.is_promoted() {

@@ -64,6 +64,24 @@ fn records_that_are_deleted_during_a_pause_are_reported() {
 }
 
 #[test]
+fn a_promotion_keeps_and_reports_the_records_that_the_source_has_purged() {
+    run([1, 1], async |sites, [_, destination]| {
+        let mut migration = start_mirror(sites, Topic::Trimmed, "").await?;
+        migration.at_source.close().await?;
+        ensure!(migration.mirrored.converge().await?);
+        migration.mirrored.trim_source(0).await?;
+        let result = migration.mirrored.run("promote").await;
+        ensure!(
+            result.is_promoted() && !result.has_proven("log-starts"),
+            "{}",
+            result.output
+        );
+        restart(destination).await?;
+        migration.check_destination().await
+    });
+}
+
+#[test]
 fn a_gap_is_still_reported_after_the_history_is_deleted() {
     // During the longer time, the leader stores its progress in a new history.
     for running_time in [Duration::ZERO, Duration::from_secs(12)] {

@@ -60,7 +60,7 @@ fn settings_that_protect_data_are_copied() {
 }
 
 #[test]
-fn a_promotion_deletes_the_records_that_the_source_has_deleted_unless_the_copy_retains_more() {
+fn a_promotion_deletes_the_records_that_the_source_has_purged_on_request() {
     let topics = ["orders", "archive", "rescued"];
     let (source, mut destination) = Site::start_mirrored(&topics);
     for topic in topics {
@@ -69,10 +69,13 @@ fn a_promotion_deletes_the_records_that_the_source_has_deleted_unless_the_copy_r
     source
         .node
         .run_tool("configs --alter --topic archive --add-config retention.bytes=1000000");
-    let preview = destination.mirror("promote main --topics orders --dry-run --timeout 120", 0);
+    let preview = destination.mirror(
+        "promote main --topics orders --follow-log-start --dry-run --timeout 120",
+        0,
+    );
     assert_finding(&preview["notes"], "state", &["deletes offsets 0 to 8"]);
     assert_eq!(destination.start_offset("orders"), 0);
-    destination.mirror("promote main --topics orders", 0);
+    destination.mirror("promote main --topics orders --follow-log-start", 0);
     assert_eq!(destination.start_offset("orders"), 9);
     assert_finding(
         &destination.mirror("promote main --topics archive", 2)["notes"],
@@ -121,6 +124,37 @@ fn records_that_expire_during_the_first_copy_are_no_problem() {
         "gap",
         &["to 14"],
     );
-    destination.mirror("promote main", 0);
+    destination.mirror("promote main --follow-log-start", 0);
     assert_eq!(destination.start_offset("orders"), 15);
+}
+
+#[test]
+fn a_promotion_keeps_the_only_copy_of_unexpired_records() {
+    let without_retention_checks = "log.initial.task.delay.ms=3600000\n";
+    let source = Site::start_source(without_retention_checks);
+    let destination = Site::start_destination(without_retention_checks);
+    let cases = [
+        ("unlimited", "retention.ms=-1", "", 2, 0),
+        ("recent", "retention.ms=3153600000000", "", 2, 0),
+        ("small", "retention.bytes=1000000", "", 2, 0),
+        ("ignored", "retention.ms=-1", " --follow-log-start", 2, 0),
+        ("wanted", "retention.ms=1000", " --keep-deleted-records", 2, 0),
+        ("expired", "retention.ms=1000", "", 0, 5),
+        ("full", "retention.bytes=50", "", 0, 0),
+    ];
+    for (topic, config, ..) in cases {
+        source
+            .node
+            .run_tool(&format!("topics --create --topic {topic} --config {config}"));
+        source.append(topic, 0..10);
+    }
+    destination.create_mirror(&source, "main --ignore-log-start-topics ignored");
+    destination.mirror("status main --wait --timeout 120", 0);
+    for (topic, _, option, code, start) in cases {
+        assert_eq!(source.delete_records(topic, 5), ErrorCode::NONE);
+        let promoted = destination.mirror(&format!("promote main --topics {topic}{option}"), code);
+        promoted["notes"].to_string().assert_contains("offsets 0 to 4");
+        assert_eq!(destination.start_offset(topic), start, "{topic}");
+        destination.append(topic, 10..11);
+    }
 }

@@ -59,7 +59,7 @@ fn a_reversed_mirror_still_reports_a_gap_after_losing_its_history() {
         "gap",
         &["orders"],
     );
-    east.mirror("promote back", 0);
+    east.mirror("promote back --follow-log-start", 0);
     assert_eq!(east.start_offset("orders"), 20);
 }
 

@@ -84,7 +84,7 @@ fn a_copy_with_holes_that_starts_before_its_source_is_proven_only_from_that_star
         "difference",
         &["deleted keys"],
     );
-    destination.mirror("promote main", 0);
+    destination.mirror("promote main --follow-log-start", 0);
 }
 
 #[test]

@@ -80,5 +80,6 @@ fn a_gap_ends_with_the_log_start_or_an_acknowledgement() {
     check(&destination, [0, 0, 0]);
     purge_during_restart(&mut destination, 20);
     check(&destination, [0, 1, 0]);
-    destination.mirror("promote main", 0);
+    destination.mirror("promote main", 2);
+    assert_eq!(topics.map(|topic| destination.start_offset(topic)), [30, 0, 30]);
 }

@@ -90,7 +90,7 @@ pub(crate) const OPTIONS: &[Opt] = &[
     ),
     flag(
         "keep-deleted-records",
-        "Keep the copied records that the source has deleted.",
+        "Keep the copied records that the source has deleted, even if they have expired.",
     ),
     flag(
         "keep-revocations",
@@ -150,7 +150,7 @@ pub(crate) const ACTIONS: &[Action] = &[
         name: "promote",
         about: "Prove that clients see the same as at the source, and make the topics writable",
         options: "topics source-config accept-gaps keep-deleted-records keep-revocations cancel compare \
-                  dry-run timeout json verbose",
+                  follow-log-start dry-run timeout json verbose",
     },
     Action {
         name: "failover",
@@ -183,9 +183,11 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
             "accept-gaps",
             "keep-deleted-records",
             "keep-revocations",
+            "follow-log-start",
             "compare",
         ],
     )?;
+    options.exclude("keep-deleted-records", &["follow-log-start"])?;
     let name = options.operands().get(1);
     if name.is_none() && (action != "status" || options.has("topics")) {
         bail!("Specify the mirror's name, as in: klamm mirror {action} production");

@@ -78,6 +78,7 @@ impl<'a> Session<'a> {
             selection: self.selection.clone(),
             is_dry_run: self.options.has("dry-run"),
             accepts_gaps: self.options.has("accept-gaps"),
+            follows_log_start: self.options.has("follow-log-start"),
             keeps_deleted_records: self.options.has("keep-deleted-records"),
             keeps_revocations: self.options.has("keep-revocations"),
             comparison: match self.options.value("compare")? {

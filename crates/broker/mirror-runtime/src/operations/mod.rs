@@ -60,7 +60,9 @@ pub struct CutoverRequest {
     pub is_dry_run: bool,
     /// Whether a promotion accepts records of the source that the copy lacks, and transactions whose outcome is unproven.
     pub accepts_gaps: bool,
-    /// Whether a promotion keeps the copied records that the source has deleted.
+    /// Whether a promotion deletes the copied records that the source has deleted, even if they have not expired.
+    pub follows_log_start: bool,
+    /// Whether a promotion keeps the copied records that the source has deleted, even if they have expired.
     pub keeps_deleted_records: bool,
     /// Whether a promotion keeps the source's recent revocations of write access.
     pub keeps_revocations: bool,

@@ -129,7 +129,15 @@ impl Promotion<'_> {
         }
         let mut starts = LogStarts::default();
         if proof.is_pending() {
-            starts = Box::pin(LogStarts::compare(self.source, self.request, &proof, &self.synced)).await?;
+            let local = &self.destination.client;
+            starts = Box::pin(LogStarts::compare(
+                self.source,
+                local,
+                self.request,
+                &proof,
+                &self.synced,
+            ))
+            .await?;
         }
         Ok((proof, starts))
     }
