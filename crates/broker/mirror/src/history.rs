@@ -58,6 +58,10 @@ impl History {
         self.values.keys()
     }
 
+    pub fn contains(&self, key: &RecordKey) -> bool {
+        self.values.contains_key(key)
+    }
+
     /// Returns all records of a partition, or an error if one of them is unreadable.
     pub fn partition(&self, key: PartitionKey) -> Result<PartitionHistory, String> {
         let mut history = PartitionHistory {
@@ -101,6 +105,14 @@ impl History {
         following.map_while(move |(key, _)| match key {
             RecordKey::Synced(owner, stored, name) if *owner == mirror && *stored == kind => Some(name.as_str()),
             _ => None,
+        })
+    }
+
+    pub fn synced_records(&self, mirror: MirrorId, kind: SyncedKind) -> impl Iterator<Item = Record> {
+        self.synced_names(mirror, kind).map(move |name| {
+            let key = RecordKey::Synced(mirror, kind, name.to_owned());
+            let value = self.values.get(&key).cloned();
+            Record { key, value }
         })
     }
 

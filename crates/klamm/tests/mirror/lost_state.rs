@@ -1,27 +1,42 @@
 //! Tests cutovers after a mirror's state was deleted or became unreadable.
 
+use klamm_builders::requests;
 use klamm_testkit::wait_until;
 use klamm_types::ErrorCode;
 
 use super::site::{Site, assert_finding};
 
 #[test]
-fn a_promotion_rejects_group_offsets_that_are_no_longer_synced() {
-    let source = Site::start_source("");
-    let destination = Site::start_destination("");
-    source.create_topics(&["orders"]);
-    source.append("orders", 0..10);
-    source.commit("orders", 3);
-    destination.create_mirror(&source, "main");
-    wait_until(|| destination.mirrored_commit("orders") == Some(3));
+fn offsets_and_acls_follow_the_source_after_the_history_is_deleted() {
+    let properties =
+        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\nsuper.users=User:ANONYMOUS\n";
+    let source = Site::start_source(properties);
+    let destination = Site::start_destination(properties);
+    source.create_topics(&["orders", "other"]);
+    let grant = "--allow-principal User:alice --operation Read --topic orders";
+    source.node.run_tool(&format!("acls --add {grant}"));
+    destination.create_mirror(&source, "main --acls");
+    let is_granted = || destination.node.run_tool("acls --list").contains("User:alice");
+    wait_until(is_granted);
+    // The second commit shows that the round of the first one has finished.
+    for topic in ["orders", "other"] {
+        source.append(topic, 0..10);
+        source.commit(topic, 3);
+        wait_until(|| destination.mirrored_commit(topic) == Some(3));
+    }
     destination.node.run_tool("topics --delete --topic __klamm_mirror");
-    wait_until(|| {
-        destination
-            .try_mirror("status main")
-            .1
-            .to_string()
-            .contains("is not synced")
-    });
+    source.commit("orders", 7);
+    source.node.run_tool(&format!("acls --force --remove {grant}"));
+    wait_until(|| destination.mirrored_commit("orders") == Some(7) && !is_granted());
+}
+
+#[test]
+fn a_promotion_rejects_group_offsets_whose_writer_is_unknown() {
+    let (source, destination) = Site::start_mirrored(&["orders"]);
+    // A synced offset looks like this one after the history and its backup are lost.
+    let commit = requests::commit_offset("billing", "orders", 0, 3);
+    destination.call(4, &requests::find_coordinator(0, "billing"));
+    wait_until(|| destination.call(8, &commit).topics[0].partitions[0].error_code == 0);
     source.commit("orders", 7);
     assert_finding(
         &destination.mirror("promote main", 1)["problems"],

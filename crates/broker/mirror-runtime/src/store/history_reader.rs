@@ -37,6 +37,11 @@ impl HistoryReader {
         &self.history
     }
 
+    /// Returns the ID of the topic that was read, which is zero if it does not exist.
+    pub(crate) fn topic_id(&self) -> Uuid {
+        self.topic_id
+    }
+
     pub(super) fn into_history(self) -> History {
         self.history
     }

@@ -12,6 +12,7 @@ mod configs;
 mod groups;
 mod leaders;
 mod lease;
+mod ledger_backup;
 mod metrics;
 mod offsets;
 mod positions;

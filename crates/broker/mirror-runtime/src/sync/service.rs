@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 
 use super::leaders::KafkaLeaderCheck;
 use super::lease::LeaseView;
+use super::ledger_backup::LedgerBackup;
 use super::metrics::SyncMetrics;
 use super::offsets::OffsetSync;
 use super::round::{Role, Round, SyncResult};
@@ -48,12 +49,13 @@ struct Service {
     known_findings: Mutex<BTreeMap<MirrorId, Vec<SyncFinding>>>,
 }
 
-/// The state of one mirror's sync between rounds. Losing it only repeats work.
+/// The state of one mirror's sync between rounds. Losing it only repeats work, unless the history is lost too.
 #[derive(Default)]
 struct MirrorLoop {
     source: Option<Source>,
     tokens: TokenCache,
     history: HistoryReader,
+    backup: LedgerBackup,
     offsets: OffsetSync,
     kafka_leaders: KafkaLeaderCheck,
     renewed_at: Option<Monotonic>,
@@ -282,7 +284,7 @@ impl MirrorLoop {
         if self.offsets.is_renewal_due && !round.outcome.has_problem(SyncFindingKind::Broker) {
             self.renewed_at = Some(now);
         }
-        Ok(())
+        Box::pin(self.backup.refresh(round, &mut self.history)).await
     }
 
     async fn connect(&mut self, round: &mut Round<'_>, config: &NodeConfig) -> SyncResult<Client> {
