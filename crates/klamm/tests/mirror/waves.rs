@@ -162,3 +162,15 @@ fn an_unfinished_promotion_is_cancelled_without_changing_the_copy() {
     destination.mirror("failover main", 0);
     assert_eq!(destination.mirror("promote main --cancel", 1)["topics"], json!([]));
 }
+
+#[test]
+fn a_member_at_the_source_is_reported_before_its_first_commit_in_the_wave() {
+    let (source, destination) = Site::start_mirrored(&["orders", "other"]);
+    source.commit("other", 3);
+    let line = "console-consumer --topic orders --group billing --command-property enable.auto.commit=false";
+    let _consumer = Process::spawn(source.node.tool(line).stdout(Stdio::null())).unwrap();
+    let describe = "consumer-groups --describe --group billing --state";
+    wait_until(|| source.node.run_tool(describe).contains("Stable"));
+    let promoted = destination.mirror("promote main --topics orders", 2);
+    assert_finding(&promoted["notes"], "offsets", &["still has members"]);
+}

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::future::join_all;
 use klamm_client::{Admin, Client};
 use klamm_mirror::status::Check;
 use klamm_mirror::sync::{GroupKey, GroupOffsets, OffsetLedger, OffsetOwner, SyncFinding, SyncFindingKind};
@@ -21,24 +22,28 @@ pub(super) fn exclude_moved(
     let key = &group.key;
     let mut moved_topics = BTreeSet::new();
     group.offsets.retain(|partition, local| {
-let owner = ledger.owner(key, partition, local);
-if owner == OffsetOwner::Mirror { return true; }
-let Some(original) = originals.remove(partition) else { return false };
-// A consumer that has continued here from the source's final position has missed and repeated no record.
-let has_continued = local.offset > original.offset && ledger.contains(key, partition, original.offset);
-if has_continued || local.offset == original.offset {
-moved_topics.insert(partition.topic.clone());
-return false;
-}
-let predicate = format!(
-"is at offset {} of partition {} here and at {} at the source, and is not synced, because the mirror has no \
-             record of that commit; to sync it, {}",
-local.offset, partition.partition, original.offset, deletion_remedy(key, &partition.topic));
-let finding = describe(key, &partition.topic, &predicate);
-if owner == OffsetOwner::Unknown && local.offset < original.offset { round.outcome.problems.push(finding); }
-else { round.add_difference(Check::GroupOffsets, finding); }
-false
-});
+        let owner = ledger.owner(key, partition, local);
+        if owner == OffsetOwner::Mirror {
+            return true;
+        }
+        let Some(original) = originals.remove(partition) else {
+            return false;
+        };
+        // A consumer that has continued here from the source's final position has missed and repeated no record.
+        let has_continued = local.offset > original.offset && ledger.contains(key, partition, original.offset);
+        if has_continued || local.offset == original.offset {
+            moved_topics.insert(partition.topic.clone());
+            return false;
+        }
+        let predicate = describe_conflict(key, partition, local.offset, original.offset);
+        let finding = describe(key, &partition.topic, &predicate);
+        if owner == OffsetOwner::Unknown && local.offset < original.offset {
+            round.outcome.problems.push(finding);
+        } else {
+            round.add_difference(Check::GroupOffsets, finding);
+        }
+        false
+    });
     for topic in moved_topics {
         round.outcome.notes.push(describe(
             key,
@@ -101,16 +106,21 @@ pub(super) fn apply_share_lag(
 /// Names the source's groups whose members read the followed topics. Without an assignment, a group's offsets show its topics.
 pub(super) async fn report_active(round: &mut Round<'_>, source: &Client, groups: &SourceGroups) {
     let admin = Admin::new(source.clone());
-    for group in &groups.active {
-        let partitions = groups.offsets.get(group).into_iter().flat_map(GroupOffsets::keys);
-        let committed: BTreeSet<String> = partitions.map(|partition| partition.topic.to_string()).collect();
-        if !committed.is_empty() && !committed.iter().any(|topic| round.follows(topic)) {
-            continue;
+    let active = Vec::from_iter(&groups.active);
+    for batch in active.chunks(CONCURRENT_DESCRIPTIONS_MAX) {
+        let mut requests = Vec::new();
+        for group in batch {
+            requests.push(Box::pin(read_assigned_topics(&admin, group)));
         }
-        for topic in Box::pin(read_assigned_topics(&admin, group)).await.unwrap_or(committed) {
-            if round.follows(&topic) {
-                let predicate = "still has members at the source, whose later commits are not copied; stop them";
-                round.add_difference(Check::GroupOffsets, describe(group, &topic, predicate));
+        let assignments = join_all(requests).await;
+        for (&group, assigned) in batch.iter().zip(assignments) {
+            let partitions = groups.offsets.get(group).into_iter().flat_map(GroupOffsets::keys);
+            let committed: BTreeSet<String> = partitions.map(|partition| partition.topic.to_string()).collect();
+            for topic in assigned.unwrap_or(committed) {
+                if round.follows(&topic) {
+                    let predicate = "still has members at the source, whose later commits are not copied; stop them";
+                    round.add_difference(Check::GroupOffsets, describe(group, &topic, predicate));
+                }
             }
         }
     }
@@ -140,6 +150,15 @@ pub(super) fn describe(group: &GroupKey, topic: &str, predicate: &str) -> SyncFi
         .with_topic(topic)
 }
 
+fn describe_conflict(group: &GroupKey, partition: &TopicPartition, local: i64, original: i64) -> String {
+    format!(
+        "is at offset {local} of partition {} here and at {original} at the source, and is not synced, because the \
+         mirror has no record of that commit; to sync it, {}",
+        partition.partition,
+        deletion_remedy(group, &partition.topic)
+    )
+}
+
 fn deletion_remedy(group: &GroupKey, topic: &str) -> String {
     let tool = if group.is_share {
         "share-groups"
@@ -151,3 +170,5 @@ fn deletion_remedy(group: &GroupKey, topic: &str) -> String {
         group.id
     )
 }
+
+const CONCURRENT_DESCRIPTIONS_MAX: usize = 16;
