@@ -1,10 +1,12 @@
 //! Tests that producers can write after a promotion, although the source has revoked their access.
 
+use klamm_builders::batches;
 use klamm_records::BatchSpec;
 use klamm_testkit::wait_until;
-use klamm_types::ErrorCode;
+use klamm_types::{ErrorCode, Timestamp};
 
 use super::site::{Site, assert_finding, batch};
+use crate::assertions::AssertText;
 
 #[test]
 fn a_promotion_undoes_the_fence_of_the_source() {
@@ -54,3 +56,23 @@ fn a_promotion_undoes_the_fence_of_the_source() {
     }
     assert!(is_denied("t-banned"));
 }
+
+#[test]
+fn a_ban_that_precedes_the_last_record_is_not_undone() {
+    let source = Site::start_source(SECURED);
+    let destination = Site::start_destination(SECURED);
+    source.create_topics(&["orders"]);
+    let grant = "--allow-principal User:mallory --operation Write --topic orders";
+    source.node.run_tool(&format!("acls --add {grant}"));
+    destination.create_mirror(&source, "main --acls");
+    wait_until(|| destination.node.run_tool("acls --list").contains("mallory"));
+    source.node.run_tool(&format!("acls --force --remove {grant}"));
+    let in_2100 = Timestamp(4_102_444_800_000);
+    assert_eq!(source.produce("orders", batches::keyless(in_2100, b"later")), Ok(0));
+    let promoted = destination.mirror("promote main", 2);
+    assert_finding(&promoted["notes"], "permission", &["mallory", "stays in effect"]);
+    destination.node.run_tool("acls --list").assert_lacks("mallory");
+}
+
+const SECURED: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
+                       super.users=User:ANONYMOUS\nlog.message.timestamp.after.max.ms=9223372036854775807\n";

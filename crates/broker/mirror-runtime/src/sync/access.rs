@@ -1,15 +1,16 @@
 //! Checks for a promotion that the clients of its topics keep their access, and undoes the operator's fence of the source.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_authorizer::{Acl, Operation, PermissionType, ResourceType};
-use klamm_client::Client;
+use klamm_client::{Client, IsolationLevel};
 use klamm_mirror::status::Check;
-use klamm_mirror::sync::{AclScope, SyncFindingKind, restricts_writes};
+use klamm_mirror::sync::{AclScope, SyncFindingKind, applies_to_writers, restricts_writes};
+use klamm_types::TopicPartition;
 
-use super::acls;
+use super::acls::{self, SyncedAcls};
 use super::command::PromotionStep;
-use super::round::{Round, SyncResult, invalid};
+use super::round::{Round, SyncResult, invalid, source_error};
 use crate::store::HistoryReader;
 
 pub(super) async fn sync(
@@ -52,10 +53,33 @@ pub(super) async fn sync(
     if keeps_revocations {
         return Ok(());
     }
+    Box::pin(undo_revocations(round, source, &scope.topics, synced, step)).await
+}
+
+async fn undo_revocations(
+    round: &mut Round<'_>,
+    source: &Client,
+    topics: &BTreeSet<&str>,
+    synced: SyncedAcls,
+    step: PromotionStep,
+) -> SyncResult {
     let revoked = synced
         .revocations
-        .find_recent(&scope.topics, &synced.local, round.store.cluster().wall_ms());
-    let (writes, others): (Vec<_>, Vec<_>) = revoked.into_iter().partition(|acl| acl.operation == Operation::WRITE);
+        .find_recent(topics, &synced.local, round.store.cluster().wall_ms());
+    let mut fences = Vec::new();
+    for acl in revoked {
+        let limit_ms = synced.revocations.last_write_limit_ms(&acl);
+        if Box::pin(is_idle_since(round, source, topics, &acl, limit_ms)).await? {
+            fences.push(acl);
+        } else {
+            let message = format!(
+                "the source's recent change of {acl} stays in effect here, because the source may have newer records; \
+                 if it serves the cutover, undo it with klamm acls after the promotion"
+            );
+            add_difference(round, message);
+        }
+    }
+    let (writes, others): (Vec<_>, Vec<_>) = fences.into_iter().partition(|acl| acl.operation == Operation::WRITE);
     for acl in others {
         let message = format!(
             "the source's recent change of {acl} also locks producers out of this cluster; revoke only Write, or pass \
@@ -75,6 +99,29 @@ pub(super) async fn sync(
         acls::delete(round, &denials).await?;
     }
     Ok(())
+}
+
+/// Returns whether the source has no record from `time_ms` on, in those of `topics` to which `acl` applies.
+async fn is_idle_since(
+    round: &Round<'_>,
+    source: &Client,
+    topics: &BTreeSet<&str>,
+    acl: &Acl,
+    time_ms: i64,
+) -> SyncResult<bool> {
+    let mut times = BTreeMap::new();
+    for (name, topic) in &round.source.topics {
+        if topics.contains(name.as_str()) && applies_to_writers(acl, &BTreeSet::from([name.as_str()])) {
+            for partition in topic.leaders.keys() {
+                times.insert(TopicPartition::new(name.as_str(), *partition), time_ms);
+            }
+        }
+    }
+    let later = Box::pin(source.list_available_offsets(&times, IsolationLevel::ReadUncommitted)).await;
+    let later = later.map_err(|error| source_error("list the offsets", "Describe on the topics", &error))?;
+    Ok(times
+        .keys()
+        .all(|partition| matches!(later.get(partition), Some(Ok(first)) if first.offset < 0)))
 }
 
 /// Compares the ACLs of a mirror that does not copy them.

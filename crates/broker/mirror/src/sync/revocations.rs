@@ -1,7 +1,7 @@
 //! Tracks the ACL changes with which an operator keeps producers from writing to the source during a cutover.
 //!
 //! The sync cannot distinguish them from permanent revocations, so it copies them and records their time. A promotion undoes
-//! the recent ones in this cluster.
+//! the recent ones in this cluster, unless the source has continued to receive records.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,6 +63,14 @@ impl Revocations {
             .cloned()
             .collect()
     }
+
+    /// Returns the timestamp from which a record shows that a revocation was not part of the cutover, because the producers
+    /// stop before that one.
+    pub fn last_write_limit_ms(&self, acl: &Acl) -> i64 {
+        self.times_ms
+            .get(acl)
+            .map_or(0, |time_ms| time_ms.saturating_add(CLOCK_SKEW_MS_MAX))
+    }
 }
 
 /// Returns whether an ACL denies only writes, as an operator's fence of the source does.
@@ -71,7 +79,7 @@ pub fn restricts_writes(acl: &Acl) -> bool {
 }
 
 /// Returns whether an ACL can apply to a producer of `topics`, which may use any transactional ID.
-pub(super) fn applies_to_writers(acl: &Acl, topics: &BTreeSet<&str>) -> bool {
+pub fn applies_to_writers(acl: &Acl, topics: &BTreeSet<&str>) -> bool {
     match acl.resource_type {
         ResourceType::TOPIC => topics.iter().any(|topic| covers_name(acl, topic)),
         ResourceType::TRANSACTIONAL_ID => !topics.is_empty(),
@@ -99,6 +107,7 @@ fn covers_name(acl: &Acl, name: &str) -> bool {
 
 /// The age up to which a revocation counts as part of the cutover.
 const AGE_MS_MAX: i64 = 86_400_000;
+const CLOCK_SKEW_MS_MAX: i64 = 300_000;
 
 #[cfg(test)]
 mod tests {
