@@ -74,5 +74,33 @@ fn a_ban_that_precedes_the_last_record_is_not_undone() {
     destination.node.run_tool("acls --list").assert_lacks("mallory");
 }
 
+#[test]
+fn a_fence_that_precedes_the_first_sync_of_acls_is_reported() {
+    let source = Site::start_source(SECURED);
+    let destination = Site::start_destination(SECURED);
+    source.create_topics(&["removed", "denied"]);
+    for acl in [
+        "--allow-principal User:reader --operation Read --topic removed",
+        "--allow-principal User:app --deny-principal User:* --operation Write --topic denied",
+    ] {
+        source.node.run_tool(&format!("acls --add {acl}"));
+    }
+    destination.create_mirror(&source, "main --acls");
+    wait_until(|| destination.node.run_tool("acls --list").contains("User:app"));
+    let preview = destination.mirror("promote main --dry-run --timeout 120", 2);
+    for topic in ["removed", "denied"] {
+        assert_finding(
+            &preview["notes"],
+            "permission",
+            &[topic, "no ACL lets a producer write"],
+        );
+    }
+    destination
+        .node
+        .run_tool("acls --add --allow-principal User:app --producer --topic removed");
+    destination.mirror("promote main --topics removed", 0);
+    destination.mirror("promote main --topics denied --keep-revocations", 0);
+}
+
 const SECURED: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
                        super.users=User:ANONYMOUS\nlog.message.timestamp.after.max.ms=9223372036854775807\n";

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_authorizer::{Acl, Operation, PermissionType, ResourceType};
 use klamm_client::{Client, IsolationLevel};
 use klamm_mirror::status::Check;
-use klamm_mirror::sync::{AclScope, SyncFindingKind, applies_to_writers, restricts_writes};
+use klamm_mirror::sync::{AclScope, SyncFindingKind, applies_to_writers, lacks_writer, restricts_writes};
 use klamm_types::TopicPartition;
 
 use super::acls::{self, SyncedAcls};
@@ -28,7 +28,7 @@ pub(super) async fn sync(
         moved_topics: BTreeSet::new(),
     };
     if !round.mirror.definition.syncs_acls {
-        return compare_unsynced(round, source, &scope).await;
+        return compare_unsynced(round, source, &scope, keeps_revocations).await;
     }
     let Some(synced) = Box::pin(acls::sync(round, source, history)).await? else {
         return Ok(());
@@ -87,12 +87,20 @@ async fn undo_revocations(
         );
         add_difference(round, message);
     }
+    let mut local = synced.local;
     for acl in &writes {
-        let action = if restricts_writes(acl) { "deletes" } else { "restores" };
+        let action = if restricts_writes(acl) {
+            local.remove(acl);
+            "deletes"
+        } else {
+            local.insert(acl.clone());
+            "restores"
+        };
         let message =
             format!("the promotion {action} {acl} here, so that producers can write; --keep-revocations prevents that");
         round.outcome.notes.push(SyncFindingKind::Permission.finding(message));
     }
+    report_missing_writers(round, topics, &local);
     if step == PromotionStep::Stopped {
         let (denials, grants): (Vec<_>, Vec<_>) = writes.into_iter().partition(restricts_writes);
         acls::create(round, &grants, &BTreeSet::new()).await?;
@@ -125,7 +133,12 @@ async fn is_idle_since(
 }
 
 /// Compares the ACLs of a mirror that does not copy them.
-async fn compare_unsynced(round: &mut Round<'_>, source: &Client, scope: &AclScope<'_>) -> SyncResult {
+async fn compare_unsynced(
+    round: &mut Round<'_>,
+    source: &Client,
+    scope: &AclScope<'_>,
+    keeps_revocations: bool,
+) -> SyncResult {
     let message = match (acls::list_source(source).await, acls::list_local(round).await?) {
         (Err(error), _) => error.message,
         (Ok(None), None) => return Ok(()),
@@ -145,11 +158,28 @@ async fn compare_unsynced(round: &mut Round<'_>, source: &Client, scope: &AclSco
                 }
             }
             report_local_denials(round, scope, &originals, &local);
+            if !keeps_revocations {
+                report_missing_writers(round, &scope.topics, &local);
+            }
             return Ok(());
         }
     };
     add_difference(round, message);
     Ok(())
+}
+
+/// Names the topics whose producers may have lost their access before the mirror could record it.
+fn report_missing_writers(round: &mut Round<'_>, topics: &BTreeSet<&str>, local: &BTreeSet<Acl>) {
+    let message = "no ACL lets a producer write here; grant Write with klamm acls, or pass --keep-revocations if only \
+                   super users write";
+    for &topic in topics {
+        if lacks_writer(topic, local) {
+            round.add_difference(
+                Check::Access,
+                SyncFindingKind::Permission.finding(message).with_topic(topic),
+            );
+        }
+    }
 }
 
 fn report_local_denials(round: &mut Round<'_>, scope: &AclScope<'_>, source: &BTreeSet<Acl>, local: &BTreeSet<Acl>) {

@@ -73,6 +73,22 @@ impl Revocations {
     }
 }
 
+/// Returns whether `topic` has ACLs, and they let only super users write to it.
+pub fn lacks_writer(topic: &str, acls: &BTreeSet<Acl>) -> bool {
+    let applies = |acl: &&Acl| acl.resource_type == ResourceType::TOPIC && covers_name(acl, topic);
+    let matching: Vec<&Acl> = acls.iter().filter(applies).collect();
+    let writes = matching.iter().copied().filter(|acl| covers_writes(acl));
+    let (grants, denials): (Vec<&Acl>, Vec<&Acl>) = writes.partition(|acl| is_allow(acl));
+    let cancels = |deny: &Acl, grant: &Acl| {
+        (deny.principal == grant.principal || deny.principal == "User:*")
+            && (deny.host == grant.host || deny.host == "*")
+    };
+    !matching.is_empty()
+        && grants
+            .iter()
+            .all(|grant| denials.iter().any(|deny| cancels(deny, grant)))
+}
+
 /// Returns whether an ACL denies only writes, as an operator's fence of the source does.
 pub fn restricts_writes(acl: &Acl) -> bool {
     !is_allow(acl) && acl.operation == Operation::WRITE
