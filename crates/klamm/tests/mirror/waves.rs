@@ -113,6 +113,30 @@ fn a_pending_offset_commit_blocks_only_its_own_topic() {
     let (source, destination) = Site::start_mirrored(&["orders", "pending"]);
     source.commit("orders", 3);
     source.commit("pending", 3);
+    start_offset_commit(&source);
+    destination.mirror("promote main --topics orders", 0);
+    assert_eq!(destination.mirrored_commit("orders"), Some(3));
+    assert_finding(
+        &destination.mirror("promote main", 1)["problems"],
+        "source",
+        &["billing"],
+    );
+}
+
+#[test]
+fn the_first_pending_offset_commit_of_a_group_prevents_a_promotion() {
+    let (source, destination) = Site::start_mirrored(&["pending"]);
+    source.call(4, &requests::find_coordinator(0, "billing"));
+    start_offset_commit(&source);
+    assert_finding(
+        &destination.mirror("promote main", 1)["problems"],
+        "source",
+        &["billing"],
+    );
+}
+
+/// Commits an offset of the topic `pending` in a transaction that stays open.
+fn start_offset_commit(source: &Site) {
     source.call(4, &requests::find_coordinator(1, "app"));
     let producer = eventually("the producer has an ID", || {
         Some(source.call(4, &requests::init_transactions("app", 900_000))).filter(|response| response.error_code == 0)
@@ -126,13 +150,6 @@ fn a_pending_offset_commit_blocks_only_its_own_topic() {
         5,
     );
     wait_until(|| source.call(5, &commit).topics[0].partitions[0].error_code == 0);
-    destination.mirror("promote main --topics orders", 0);
-    assert_eq!(destination.mirrored_commit("orders"), Some(3));
-    assert_finding(
-        &destination.mirror("promote main", 1)["problems"],
-        "source",
-        &["billing"],
-    );
 }
 
 #[test]

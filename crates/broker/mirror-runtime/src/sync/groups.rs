@@ -10,7 +10,7 @@ use klamm_lifecycle::no_error;
 use klamm_mirror::sync::{GroupKey, GroupOffset, GroupOffsets};
 use klamm_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use klamm_protocol::messages::list_groups_response::ListedGroup;
-use klamm_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use klamm_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use klamm_protocol::messages::{DescribeShareGroupOffsetsRequest, FindCoordinatorRequest, OffsetFetchRequest};
 use klamm_types::{ErrorCode, TopicPartition};
 
@@ -138,6 +138,33 @@ pub(super) async fn fetch_offsets<B: BrokerSender>(
         }
     }
     Ok(fetched)
+}
+
+/// Fails if the group has a pending transactional commit in one of these partitions. Kafka reports that from version 3.0 on.
+pub(super) async fn check_stable<B: BrokerSender>(
+    brokers: &B,
+    coordinator: i32,
+    id: &str,
+    topics: Vec<OffsetFetchRequestTopics>,
+) -> Result<(), ClientError> {
+    let group = OffsetFetchRequestGroup {
+        group_id: id.to_owned(),
+        topics: Some(topics),
+        ..Default::default()
+    };
+    let request = OffsetFetchRequest {
+        groups: vec![group],
+        require_stable: true,
+        ..Default::default()
+    };
+    let mut response = match brokers.send_request(coordinator, &request, LAST_VERSION_BY_NAME).await {
+        Err(ClientError::Encode { .. }) => return Ok(()),
+        response => response?,
+    };
+    let group = response.groups.pop().ok_or_else(omitted)?;
+    GroupResult::new(group.error_code).finish()?;
+    let mut partitions = group.topics.iter().flat_map(|topic| &topic.partitions);
+    partitions.try_for_each(|partition| ClientError::check(partition.error_code, None))
 }
 
 async fn fetch_batched<B: BrokerSender>(

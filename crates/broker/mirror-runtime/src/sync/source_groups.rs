@@ -9,8 +9,10 @@ use futures_util::future::join_all;
 use klamm_client::{Client, ClientError, CoordinatorKey, list_coordinator_groups};
 use klamm_mirror::Matcher;
 use klamm_mirror::sync::{GroupKey, GroupOffsets, SyncFinding, SyncFindingKind};
+use klamm_protocol::messages::offset_fetch_request::OffsetFetchRequestTopics;
+use klamm_types::TopicPartition;
 
-use super::groups::{fetch_offsets, key_of, may_have_members};
+use super::groups::{check_stable, fetch_offsets, key_of, may_have_members};
 use super::round::{PROBE_NAME, Role, Round, SyncResult, invalid, is_denied, source_error};
 
 #[derive(Default)]
@@ -67,7 +69,65 @@ pub(super) async fn read(
             groups.offsets.extend(offsets.map(|offsets| (group, offsets)));
         }
     }
+    if !stable_topics.is_empty() {
+        Box::pin(check_first_commits(round, source, &by_coordinator, &groups)).await;
+    }
     Ok(groups)
+}
+
+/// Reports the pending transactional commits in partitions without an offset, which a request for all offsets omits.
+async fn check_first_commits(
+    round: &mut Round<'_>,
+    source: &Client,
+    by_coordinator: &BTreeMap<i32, Vec<GroupKey>>,
+    groups: &SourceGroups,
+) {
+    let followed = round.followed_topics();
+    for (coordinator, keys) in by_coordinator {
+        for group in keys {
+            // A promotion reports a group with members by their assignments.
+            if group.is_share || groups.active.contains(group) {
+                continue;
+            }
+            let Some(offsets) = groups.offsets.get(group) else {
+                continue;
+            };
+            let topics = list_uncommitted(round, &followed, offsets);
+            if !topics.is_empty()
+                && let Err(error) = check_stable(source, *coordinator, &group.id, topics).await
+            {
+                round.outcome.problems.push(group_error(group, &error));
+                // Each further request could take the whole timeout.
+                break;
+            }
+        }
+    }
+}
+
+/// Lists the partitions without an offset in the topics that a group reads, or in all `followed` ones if it has no offset.
+fn list_uncommitted(
+    round: &Round<'_>,
+    followed: &BTreeSet<String>,
+    offsets: &GroupOffsets,
+) -> Vec<OffsetFetchRequestTopics> {
+    let committed: BTreeSet<String> = offsets.keys().map(|partition| partition.topic.to_string()).collect();
+    let candidates = if committed.is_empty() { followed } else { &committed };
+    let mut topics = Vec::new();
+    for name in candidates.intersection(followed) {
+        let Some(topic) = round.source.topics.get(name) else {
+            continue;
+        };
+        let mut partition_indexes: Vec<i32> = topic.leaders.keys().copied().collect();
+        partition_indexes.retain(|index| !offsets.contains_key(&TopicPartition::new(name, *index)));
+        if !partition_indexes.is_empty() {
+            topics.push(OffsetFetchRequestTopics {
+                name: name.clone(),
+                partition_indexes,
+                ..Default::default()
+            });
+        }
+    }
+    topics
 }
 
 /// Lists the matching groups by their coordinator, and reports each sign that the listing is incomplete.
