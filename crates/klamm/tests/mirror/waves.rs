@@ -191,3 +191,14 @@ fn a_member_at_the_source_is_reported_before_its_first_commit_in_the_wave() {
     let promoted = destination.mirror("promote main --topics orders", 2);
     assert_finding(&promoted["notes"], "offsets", &["still has members"]);
 }
+
+#[test]
+fn offsets_that_cannot_be_synced_in_a_later_wave_are_noted() {
+    let (source, destination) = Site::start_mirrored(&["output", "paused", "lagging"]);
+    destination.mirror("pause main --topics paused", 0);
+    source.commit("paused", 7);
+    source.commit("lagging", 15);
+    let promoted = destination.mirror("promote main --topics output", 0);
+    assert_finding(&promoted["notes"], "offsets", &["paused", "not synced"]);
+    assert_finding(&promoted["notes"], "offsets", &["lagging", "repeats records"]);
+}

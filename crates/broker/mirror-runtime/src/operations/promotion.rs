@@ -13,7 +13,7 @@ use futures_util::future::join;
 use klamm_client::Client;
 use klamm_io::time;
 use klamm_mirror::status::{Check, Checklist, Finding, FindingKind, TopicStatus};
-use klamm_mirror::sync::SyncOutcome;
+use klamm_mirror::sync::{SyncFinding, SyncFindingKind, SyncOutcome};
 use klamm_mirror::{Cutover, CutoverPoint, Entry, Record, TopicState};
 use klamm_types::TopicPartition;
 
@@ -218,25 +218,34 @@ impl Promotion<'_> {
         if proof.is_pending() {
             proof.problems = self.sync(&proof, PromotionStep::Stopped).await;
         }
-        self.synced.notes.extend(refreshed.problems);
+        self.synced.notes.extend(refreshed);
         Ok(proof)
     }
 
     /// Syncs the offsets in the topics of later waves, because an application that moves with its output topics reads its input
     /// from their copies. A failure is only a note, because other applications still commit there.
-    async fn refresh_other_offsets(&self, proof: &Proof) -> SyncOutcome {
+    async fn refresh_other_offsets(&self, proof: &Proof) -> Vec<SyncFinding> {
         let Observation { state, status, .. } = &proof.observation;
-        let mirroring = state
-            .topics_of(status.mirror.id)
-            .filter(|entry| entry.state == TopicState::Mirroring);
-        let mut topics: Vec<String> = mirroring.map(|entry| entry.name.to_string()).collect();
-        topics.retain(|topic| matches!(self.request.selection.contains(topic), Ok(false)));
-        if topics.is_empty() || status.mirror.definition.is_paused {
-            return SyncOutcome::default();
+        let mut topics = Vec::new();
+        let mut notes = Vec::new();
+        for entry in state.topics_of(status.mirror.id) {
+            if !entry.state.is_active() || !matches!(self.request.selection.contains(&entry.name), Ok(false)) {
+                continue;
+            }
+            if entry.state == TopicState::Mirroring && !status.mirror.definition.is_paused {
+                topics.push(entry.name.to_string());
+            } else {
+                let message = "group offsets are not synced during a pause; resume the topic before its consumers move";
+                notes.push(SyncFindingKind::Offsets.finding(message).with_topic(&entry.name));
+            }
         }
-        MirrorSync::new(self.source, &self.destination.store, &status.mirror)
-            .refresh_offsets(&topics)
-            .await
+        if !topics.is_empty() {
+            let sync = MirrorSync::new(self.source, &self.destination.store, &status.mirror);
+            let mut outcome = sync.refresh_offsets(&topics).await;
+            outcome.notes.retain(|note| note.kind == SyncFindingKind::Offsets);
+            notes.extend(outcome.problems.into_iter().chain(outcome.notes));
+        }
+        notes
     }
 
     /// Cancels a promotion that has failed, so that no topic stays without new records. Otherwise, `status` reports the topic.

@@ -183,6 +183,18 @@ async fn clamp(round: &mut Round<'_>, history: &History, updates: &mut [GroupUpd
     });
     let ends = read_high_watermarks(round, &partitions).await;
     for GroupUpdate { group, commits } in updates {
+        for (partition, commit) in commits.iter() {
+            if matches!(round.role, Role::Command(_)) && ends.get(partition).is_some_and(|end| commit.offset > *end) {
+                let predicate = format!(
+                    "is past the end of the copy of partition {}, and repeats records if it moves before the copy catches up",
+                    partition.partition
+                );
+                round
+                    .outcome
+                    .notes
+                    .push(positions::describe(&group.key, &partition.topic, &predicate));
+            }
+        }
         let clamped = commits
             .iter()
             .filter_map(|(partition, offset)| Some((partition.clone(), offset.clamped(*ends.get(partition)?))));
