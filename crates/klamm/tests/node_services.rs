@@ -134,7 +134,7 @@ fn a_mirror_needs_no_acl_and_has_no_quota() {
     source.run("console-consumer --topic later --group billing --from-beginning --max-messages 3");
     source.run("topics --alter --topic first --partitions 2");
     source.run("configs --alter --topic first --add-config retention.ms=777777777");
-    source.run("acls --add --allow-principal User:reader --operation Read --topic first");
+    source.run("acls --add --allow-principal User:reader --operation Read --operation Write --topic first");
     for (line, expected) in [
         ("topics --describe --topic first", "PartitionCount: 2"),
         ("topics --describe --topic first", "retention.ms=777777777"),
