@@ -3,7 +3,7 @@
 use klamm_testkit::{RegistryApi, eventually};
 use serde_json::json;
 
-use super::site::Site;
+use super::site::{Site, assert_finding};
 use crate::process::reserve_port_pair;
 use crate::schema_registry::registry_node::api_at;
 
@@ -33,6 +33,22 @@ fn a_deleted_mirror_is_copied_again_and_stays_read_only_until_its_promotion() {
 
     copy.node.run_tool("mirror promote m");
     assert_eq!(copy_api.register("c", "AVRO", &schema(3)), 3);
+}
+
+#[test]
+fn records_are_unproven_until_the_schemas_are_mirrored_or_excluded() {
+    let source = Site::start_source("");
+    let copy = Site::start_destination("");
+    source.create_topics(&["a", "b", "c", "d", "_schemas"]);
+    copy.create_mirror(&source, "main --topics a,b,c");
+    let promoted = copy.mirror("promote main --topics a", 2);
+    assert_finding(&promoted["checklist"][0]["differences"], "missing-topic", &["_schemas"]);
+    copy.create_mirror(&source, "plain --topics d --exclude-topics _schemas");
+    copy.mirror("promote plain", 0);
+    copy.create_mirror(&source, "registry --topics _schemas");
+    copy.mirror("promote main --topics b", 0);
+    copy.mirror("promote registry", 0);
+    copy.mirror("promote main --topics c", 0);
 }
 
 fn start(start_site: fn(&str) -> Site) -> (Site, RegistryApi) {

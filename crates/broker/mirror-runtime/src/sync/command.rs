@@ -12,6 +12,7 @@ use klamm_types::{ErrorCode, Uuid};
 
 use super::offsets::{self, OffsetSync};
 use super::round::{PROBE_NAME, Role, Round, SyncResult, invalid, source_error};
+use super::schemas::{self, SCHEMAS_TOPIC};
 use super::{access, acls, configs, source_groups, topics};
 use crate::store::{HistoryReader, Store};
 
@@ -171,6 +172,7 @@ async fn sync_once(
     if round.has_changes {
         return Ok(());
     }
+    schemas::check_promotion(round)?;
     let result = Box::pin(access::sync(round, source, history, step, keeps_revocations)).await;
     round.report(result);
     Box::pin(configs::sync(round, source, &Vec::from_iter(followed))).await
@@ -234,8 +236,7 @@ async fn check_read_access(round: &mut Round<'_>, source: &Client, topics: &[Str
 async fn check_hidden_topics(round: &mut Round<'_>, source: &Client, has_topics: bool) -> SyncResult {
     let filter = &round.mirror.definition.topics;
     let matcher = filter.compile().map_err(invalid)?;
-    let lacks_schemas = round.source.topics.contains_key(SCHEMAS_TOPIC) && matcher.matches(SCHEMAS_TOPIC) == Ok(false);
-    if lacks_schemas {
+    if schemas::are_missing(round)? && matcher.matches(SCHEMAS_TOPIC) == Ok(false) {
         let message =
             format!("the source's schemas are not copied; add {SCHEMAS_TOPIC} to the topics if consumers need them");
         round.outcome.notes.push(SyncFindingKind::MissingTopic.finding(message));
@@ -282,7 +283,6 @@ fn report_denied_topic(round: &mut Round<'_>, topic: &str) {
         .push(source_error(format!("read topic {topic}"), "Read on the topic", &error).with_topic(topic));
 }
 
-const SCHEMAS_TOPIC: &str = "_schemas";
 const RETRY_TIME: Duration = Duration::from_secs(10);
 const ROUNDS_MAX: u32 = 30;
 const TOPICS_PER_FETCH_MAX: usize = 1_000;

@@ -17,6 +17,7 @@ mod metrics;
 mod offsets;
 mod positions;
 mod round;
+mod schemas;
 mod service;
 mod source_groups;
 mod topics;
