@@ -31,7 +31,11 @@ fn a_deleted_mirror_is_copied_again_and_stays_read_only_until_its_promotion() {
     let (_, body) = copy_api.post("/subjects/c/versions", &json!({"schema": schema(3)}));
     assert!(body.to_string().contains("read-only mirror"), "{body}");
 
-    copy.node.run_tool("mirror promote m");
+    assert_finding(
+        &copy.mirror("promote m", 0)["notes"],
+        "setting",
+        &["compatibility.level"],
+    );
     assert_eq!(copy_api.register("c", "AVRO", &schema(3)), 3);
 }
 

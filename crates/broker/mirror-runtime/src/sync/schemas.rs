@@ -15,6 +15,14 @@ pub(super) fn check_promotion(round: &mut Round<'_>) -> SyncResult {
         );
         round.add_difference(Check::Records, SyncFindingKind::MissingTopic.finding(message));
     }
+    if round.follows(SCHEMAS_TOPIC) {
+        let message = "a compatibility level in the properties of the source's registry is not copied; compare GET /config \
+                       on both registries, and set klamm.schema.registry.compatibility.level if they differ";
+        round
+            .outcome
+            .notes
+            .push(SyncFindingKind::Setting.finding(message).with_topic(SCHEMAS_TOPIC));
+    }
     Ok(())
 }
 
