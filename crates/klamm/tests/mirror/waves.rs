@@ -202,3 +202,19 @@ fn offsets_that_cannot_be_synced_in_a_later_wave_are_noted() {
     assert_finding(&promoted["notes"], "offsets", &["paused", "not synced"]);
     assert_finding(&promoted["notes"], "offsets", &["lagging", "repeats records"]);
 }
+
+#[test]
+fn late_writes_fail_only_their_own_wave_and_its_dry_run() {
+    let (source, destination) = Site::start_mirrored(&["first", "second", "last"]);
+    destination.mirror("promote main --topics first", 0);
+    source.append("first", 10..11);
+    for command in ["promote main --dry-run --timeout 120", "promote main"] {
+        let repeated = destination.mirror(&format!("{command} --topics first"), 1);
+        assert_finding(&repeated["problems"], "source-written", &["offset 10"]);
+        destination.mirror(&format!("{command} --topics second"), 0);
+        let rest = destination.mirror(command, 2);
+        assert_eq!(rest["problems"], json!([]));
+        assert_finding(&rest["notes"], "source-written", &["first"]);
+    }
+    destination.append("last", 10..11);
+}

@@ -74,6 +74,8 @@ pub(super) async fn promote(
     }
     if request.is_dry_run {
         outcome.topics = names_of(proof.promoted_topics());
+        let late_writes = Box::pin(proof.find_late_writes(source, promotion.history.history())).await?;
+        report_late_writes(&proof, late_writes, &mut outcome);
     } else {
         Box::pin(destination.store.append(&records)).await?;
         Box::pin(promotion.finish(&proof, &mut outcome)).await?;
@@ -295,9 +297,8 @@ impl Promotion<'_> {
                 .into_iter()
                 .filter(|topic| topic.cutover() == Some(Cutover::Promotion)),
         );
-        outcome.problems = Box::pin(self.check_afterwards(proof))
-            .await
-            .unwrap_or_else(|error| vec![error.into()]);
+        let checked = Box::pin(self.check_afterwards(proof, outcome)).await;
+        outcome.problems.extend(checked.err().map(Finding::from));
         Box::pin(cutover::wait_until_writable(
             self.destination,
             selection,
@@ -309,19 +310,20 @@ impl Promotion<'_> {
     }
 
     /// Checks that the source is unchanged, and that no other command or new topic has interfered.
-    async fn check_afterwards(&mut self, before: &Proof) -> Result<Vec<Finding>> {
+    async fn check_afterwards(&mut self, before: &Proof, outcome: &mut Outcome) -> Result<()> {
         let after = self.prove().await?;
-        let mut problems = after.find_late_writes(self.source, self.history.history()).await?;
+        let late_writes = after.find_late_writes(self.source, self.history.history()).await?;
+        report_late_writes(before, late_writes, outcome);
         if after.promoted_topics().count() < before.promoted_topics().count()
             || after.observation.status.read_only_topics().next().is_some()
         {
-            problems.push(Finding::new(
+            outcome.problems.push(Finding::new(
                 FindingKind::State,
                 "the mirror changed during the promotion; check its status",
             ));
         }
-        problems.extend(after.problems);
-        Ok(problems)
+        outcome.problems.extend(after.problems);
+        Ok(())
     }
 
     async fn prove(&mut self) -> Result<Proof> {
@@ -341,6 +343,19 @@ impl Promotion<'_> {
         let sync = MirrorSync::new(self.source, &self.destination.store, &status.mirror);
         self.synced = Box::pin(sync.sync_for_promotion(&topics, step, self.request.keeps_revocations)).await;
         self.synced.problems.drain(..).map(convert).collect()
+    }
+}
+
+/// Adds late writes as problems. While a new wave is promoted, those of earlier waves only leave the records unproven, because
+/// the source keeps them even after the operator has produced them again.
+fn report_late_writes(before: &Proof, late_writes: Vec<Finding>, outcome: &mut Outcome) {
+    let wave = names_of(before.observation.status.read_only_topics());
+    for finding in late_writes {
+        if wave.is_empty() || finding.topic.as_ref().is_none_or(|topic| wave.contains(topic)) {
+            outcome.problems.push(finding);
+        } else {
+            outcome.checklist.get_or_insert_default().add(Check::Records, [finding]);
+        }
     }
 }
 
