@@ -3,11 +3,12 @@
 use std::process::Stdio;
 
 use klamm_builders::requests;
+use klamm_records::BatchSpec;
 use klamm_testkit::{Process, eventually, wait_until};
 use serde_json::json;
 
 use super::cutover::open_transaction;
-use super::site::{Site, assert_finding};
+use super::site::{Site, TIMEOUT_MS, assert_finding, batch};
 
 #[test]
 fn a_group_with_members_is_synced_in_the_topics_that_they_do_not_read() {
@@ -217,4 +218,17 @@ fn late_writes_fail_only_their_own_wave_and_its_dry_run() {
         assert_finding(&rest["notes"], "source-written", &["first"]);
     }
     destination.append("last", 10..11);
+}
+
+#[test]
+fn late_writes_to_an_added_partition_are_reported() {
+    let (source, destination) = Site::start_mirrored(&["orders"]);
+    destination.mirror("promote main", 0);
+    source.node.run_tool("topics --alter --topic orders --partitions 2");
+    wait_until(|| source.call(6, &requests::list_offsets("orders", 1, -1)).topics[0].partitions[0].offset == 0);
+    destination.mirror("promote main", 0);
+    let request = requests::produce("orders", 1, batch(BatchSpec::default(), 0..3), -1, TIMEOUT_MS);
+    wait_until(|| source.call(9, &request).responses[0].partition_responses[0].error_code == 0);
+    let repeated = destination.mirror("promote main", 1);
+    assert_finding(&repeated["problems"], "source-written", &["added", "ends at 3"]);
 }

@@ -22,6 +22,7 @@ pub(super) struct Proof {
     pub(super) problems: Vec<Finding>,
     /// The accepted gaps, and the differences of earlier cutovers.
     pub(super) checklist: Checklist,
+    source_topics: SourceTopics,
 }
 
 impl Proof {
@@ -82,6 +83,7 @@ impl Proof {
             ends,
             problems,
             checklist,
+            source_topics,
         })
     }
 
@@ -109,11 +111,18 @@ impl Proof {
     /// Reports the promoted partitions whose source has received records since.
     pub(super) async fn find_late_writes(&self, source: &Client, history: &History) -> Result<Vec<Finding>> {
         let promoted = || self.promoted_topics().filter(|topic| topic.entry.state.is_stopped());
-        let ends = Offsets::list_log_ends(source, &partitions_of(promoted())).await?;
+        let mut partitions = partitions_of(promoted());
+        for topic in promoted() {
+            partitions.extend(self.source_topics.find_added_partitions(topic));
+        }
+        let ends = Offsets::list_log_ends(source, &partitions).await?;
         let mut late_writes = Vec::new();
         let mut reversed = None;
         for topic in promoted() {
-            let problems = topic.check_partitions(|status| check_unwritten(topic, status, &ends, history).err());
+            let mut problems = topic.check_partitions(|status| check_unwritten(topic, status, &ends, history).err());
+            for partition in self.source_topics.find_added_partitions(topic) {
+                problems.extend(check_empty(&partition, &ends));
+            }
             if !problems.is_empty() && reversed.is_none() {
                 reversed = Some(Box::pin(reversal::find_reversed_topics(source)).await);
             }
@@ -243,4 +252,20 @@ fn check_unwritten(
          the later records again, unless a reverse mirror has copied them from this cluster"
     );
     Err(Finding::new(FindingKind::SourceWritten, message))
+}
+
+/// Checks that a partition that the source has added since the promotion has received no record.
+fn check_empty(partition: &TopicPartition, ends: &Offsets) -> Option<Finding> {
+    let finding = match ends.get(partition, "source") {
+        Ok(0) => return None,
+        Ok(end) => {
+            let message = format!(
+                "the source added the partition after the promotion, and it now ends at {end}; stop its producers, and \
+                 produce its records again"
+            );
+            Finding::new(FindingKind::SourceWritten, message)
+        }
+        Err(finding) => finding,
+    };
+    Some(finding.for_partition(&partition.topic, partition.partition.0))
 }

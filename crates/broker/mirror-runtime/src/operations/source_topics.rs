@@ -113,6 +113,14 @@ impl SourceTopics {
             .collect()
     }
 
+    /// Returns the partitions of `topic` that only the source has.
+    pub(super) fn find_added_partitions(&self, topic: &TopicStatus) -> Vec<TopicPartition> {
+        let name = &topic.entry.name;
+        let count = self.leaders.topic(name).map_or(0, |found| found.leaders.len());
+        let added = (0_i32..).take(count).skip(topic.partitions.len());
+        added.map(|index| TopicPartition::new(name, index)).collect()
+    }
+
     /// Checks that the source still has the same topic, with as many partitions as the copy.
     pub(super) fn check_topic(&self, topic: &TopicStatus) -> Option<Finding> {
         let entry = &topic.entry;
