@@ -232,3 +232,12 @@ fn late_writes_to_an_added_partition_are_reported() {
     let repeated = destination.mirror("promote main", 1);
     assert_finding(&repeated["problems"], "source-written", &["added", "ends at 3"]);
 }
+
+#[test]
+fn a_repeated_promotion_notes_the_age_of_its_results() {
+    let (source, destination) = Site::start_mirrored(&["orders"]);
+    assert!(!destination.mirror("promote main", 0).to_string().contains("date from"));
+    source.commit("orders", 7);
+    let repeated = destination.mirror("promote main", 0);
+    assert_finding(&repeated["notes"], "state", &["date from", "group offsets"]);
+}

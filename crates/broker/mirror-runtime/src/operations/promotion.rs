@@ -66,6 +66,7 @@ pub(super) async fn promote(
             .notes
             .into_iter()
             .chain(promotion.synced.notes.drain(..).map(convert))
+            .chain(describe_earlier_promotions(&proof))
             .collect(),
         checklist: Some(checklist),
     };
@@ -344,6 +345,15 @@ impl Promotion<'_> {
         self.synced = Box::pin(sync.sync_for_promotion(&topics, step, self.request.keeps_revocations)).await;
         self.synced.problems.drain(..).map(convert).collect()
     }
+}
+
+fn describe_earlier_promotions(proof: &Proof) -> Vec<Finding> {
+    let message = "the results date from the topic's promotion, and only new records at the source are checked again; \
+                   later changes of its group offsets, settings and ACLs are neither copied nor checked";
+    let earlier = proof.promoted_topics().filter(|topic| topic.entry.state.is_stopped());
+    earlier
+        .map(|topic| Finding::new(FindingKind::State, message).for_topic(&topic.entry.name))
+        .collect()
 }
 
 /// Adds late writes as problems. While a new wave is promoted, those of earlier waves only leave the records unproven, because
