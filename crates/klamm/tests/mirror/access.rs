@@ -102,5 +102,22 @@ fn a_fence_that_precedes_the_first_sync_of_acls_is_reported() {
     destination.mirror("promote main --topics denied --keep-revocations", 0);
 }
 
+#[test]
+fn a_failover_names_a_copied_fence() {
+    let source = Site::start_source(SECURED);
+    let destination = Site::start_destination(SECURED);
+    source.create_topics(&["orders"]);
+    source
+        .node
+        .run_tool("acls --add --deny-principal User:app --operation Write --topic orders");
+    destination.create_mirror(&source, "main --acls");
+    wait_until(|| destination.node.run_tool("acls --list").contains("User:app"));
+    for line in ["failover main --dry-run", "failover main"] {
+        let (_, output) = destination.try_mirror(line);
+        assert_finding(&output["notes"], "permission", &["User:app", "stays in effect"]);
+        assert_finding(&output["notes"], "permission", &["orders", "no ACL lets"]);
+    }
+}
+
 const SECURED: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
                        super.users=User:ANONYMOUS\nlog.message.timestamp.after.max.ms=9223372036854775807\n";

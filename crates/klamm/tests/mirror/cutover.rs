@@ -228,6 +228,17 @@ fn a_failover_reports_that_a_restart_has_lost_the_findings_of_the_sync() {
     );
 }
 
+#[test]
+fn a_failover_does_not_call_the_offsets_of_a_paused_topic_recent() {
+    let (_source, destination) = Site::start_mirrored(&["orders", "payments"]);
+    destination.mirror("pause main --topics orders", 0);
+    let (_, preview) = destination.try_mirror("failover main --dry-run");
+    assert_finding(&preview["notes"], "offsets", &["still mirroring"]);
+    assert_finding(&preview["notes"], "offsets", &["orders", "paused"]);
+    let failover = destination.mirror("failover main --topics orders", 0);
+    assert_finding(&failover["notes"], "offsets", &["synced at an unknown time"]);
+}
+
 /// Writes five records in a transaction that stays open.
 pub(super) fn open_transaction(site: &Site, topic: &str) {
     site.call(4, &requests::find_coordinator(1, topic));

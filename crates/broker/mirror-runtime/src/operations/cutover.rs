@@ -7,7 +7,11 @@
 
 use std::collections::BTreeSet;
 
+use klamm_authorizer::{Acl, AclFilter};
+use klamm_client::acl_requests;
+use klamm_lifecycle::no_error;
 use klamm_mirror::status::{Finding, FindingKind, MirrorStatus, PartitionStatus, TopicStatus};
+use klamm_mirror::sync::{applies_to_writers, lacks_writer, restricts_writes};
 use klamm_mirror::{Cutover, Entry, History, StoredState, TopicState};
 
 use super::destination::{Destination, check_has_topics, check_readable, names_of};
@@ -31,6 +35,10 @@ pub(super) async fn fail_over(destination: &Destination, request: &CutoverReques
         notes: [describe_losses(status), list_unsynced(status)].concat(),
         ..Outcome::default()
     };
+    if status.mirror.definition.syncs_acls {
+        let lockouts = Box::pin(describe_lockouts(destination, status)).await;
+        outcome.notes.extend(lockouts);
+    }
     if request.is_dry_run {
         outcome.topics = names_of(&status.topics);
         outcome.problems = status.read_only_topics().flat_map(check_reported).collect();
@@ -219,6 +227,34 @@ fn list_unsynced(status: &MirrorStatus) -> Vec<Finding> {
         .collect()
 }
 
+/// Names the ACLs that keep producers out, because the sync may have copied the fence of an unfinished migration.
+async fn describe_lockouts(destination: &Destination, status: &MirrorStatus) -> Vec<Finding> {
+    let request = acl_requests::describe(&AclFilter::ANY);
+    let response = destination.store.cluster().send_any(&request, no_error).await;
+    let acls: BTreeSet<Acl> = match response.and_then(acl_requests::read_described) {
+        Ok(acls) => acls.unwrap_or_default(),
+        Err(error) => {
+            let message = format!("cannot list the ACLs: {error}; check with klamm acls that producers can write");
+            return vec![Finding::new(FindingKind::Permission, message)];
+        }
+    };
+    let topics: BTreeSet<&str> = status.topics.iter().map(|topic| topic.entry.name.as_str()).collect();
+    let mut notes = Vec::new();
+    for acl in &acls {
+        if restricts_writes(acl) && applies_to_writers(acl, &topics) {
+            let message = format!("{acl} stays in effect; if it only fenced the source, remove it with klamm acls");
+            notes.push(Finding::new(FindingKind::Permission, message));
+        }
+    }
+    for topic in topics {
+        if lacks_writer(topic, &acls) {
+            let message = "no ACL lets a producer write here; restore the access with klamm acls";
+            notes.push(Finding::new(FindingKind::Permission, message).for_topic(topic));
+        }
+    }
+    notes
+}
+
 fn describe_losses(status: &MirrorStatus) -> Vec<Finding> {
     if status
         .topics
@@ -242,14 +278,26 @@ fn describe_losses(status: &MirrorStatus) -> Vec<Finding> {
         "the source was last read {}; later records and topics may be missing, and transactions may be incomplete",
         ago(contact)
     );
+    let (synced, suspended): (Vec<&TopicStatus>, Vec<&TopicStatus>) = status
+        .read_only_topics()
+        .partition(|topic| topic.entry.state == TopicState::Mirroring && !status.mirror.definition.is_paused);
+    let scope = if synced.is_empty() || suspended.is_empty() {
+        ""
+    } else {
+        " in the topics that are still mirroring"
+    };
     let offsets = format!(
-        "group offsets were last synced {}; consumers may repeat records",
-        ago(status.sync_age_ms)
+        "group offsets were last synced {}{scope}; consumers may repeat records",
+        ago(status.sync_age_ms.filter(|_| !synced.is_empty()))
     );
     let mut losses = vec![
         Finding::new(FindingKind::Source, records),
         Finding::new(FindingKind::Offsets, offsets),
     ];
+    for topic in suspended {
+        let message = "group offsets have not been synced since the topic was paused or its cutover started";
+        losses.push(Finding::new(FindingKind::Offsets, message).for_topic(&topic.entry.name));
+    }
     if status.sync_age_ms.is_none() {
         let message = "it is unknown which topics, groups and ACLs were not synced, because no broker reports a complete \
                        sync; check that this cluster has those that your clients need";
