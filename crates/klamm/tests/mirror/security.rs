@@ -75,6 +75,29 @@ fn read_permissions_are_enough_and_the_destination_stores_no_credentials() {
     assert_no_credentials(destination.dir.path());
 }
 
+#[test]
+fn an_update_rejects_credentials_that_cannot_read_the_copied_topics() {
+    let port = reserve_port_pair();
+    let source = start_secured_source(port);
+    let sources_dir = source.dir.path();
+    let destination = Site::start_destination(&format!("klamm.mirror.sources.dir={}\n", sources_dir.display()));
+    destination.create_mirror(&source, "main");
+    let file = sources_dir.join("main.properties");
+    let client = client_properties(sources_dir, "SCRAM-SHA-256", SCRAM, "mirror", CANARY);
+    fs::write(&file, format!("bootstrap.servers=127.0.0.1:{port}\n{client}")).unwrap();
+    let line = format!("update main --source-config {}", file.display());
+    for operation in ["Read", "DescribeConfigs"] {
+        assert_finding(
+            &destination.mirror(&line, 1)["problems"],
+            "permission",
+            &["orders", operation],
+        );
+        allow(&source, &format!("--operation {operation} --topic *"));
+    }
+    allow(&source, "--operation Describe --group *");
+    destination.mirror(&line, 0);
+}
+
 /// Starts a source with a secured listener on `port`. The test administers it as a super user on the plaintext listener.
 fn start_secured_source(port: u16) -> Site {
     let source = Site::unformatted();

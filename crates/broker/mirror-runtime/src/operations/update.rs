@@ -82,6 +82,14 @@ async fn check(
         outcome.topics = std::mem::take(&mut checked.topics);
         outcome.add_findings(checked);
     }
+    if outcome.problems.is_empty() {
+        let sync = MirrorSync::new(source, &destination.store, updated);
+        let mut checked = Outcome::from(Box::pin(sync.check_access()).await);
+        checked
+            .notes
+            .retain(|note| !outcome.notes.iter().any(|known| known.message == note.message));
+        outcome.add_findings(checked);
+    }
     Ok(outcome)
 }
 

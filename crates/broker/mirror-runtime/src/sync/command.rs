@@ -34,6 +34,7 @@ pub enum PromotionStep {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Operation {
     Check,
+    CheckAccess,
     CreateTopics,
     AddPartitions,
     Promote {
@@ -52,6 +53,11 @@ impl<'a> MirrorSync<'a> {
     /// Finds the missing permissions and the topics that cannot be created. It changes nothing, and the mirror need not exist.
     pub async fn check(&self) -> SyncOutcome {
         self.run(Operation::Check, &[]).await
+    }
+
+    /// Finds the permissions at the source that the existing copies need and lack. It changes nothing.
+    pub async fn check_access(&self) -> SyncOutcome {
+        self.run(Operation::CheckAccess, &[]).await
     }
 
     /// Creates the missing topics and partitions. The outcome lists all topics of the mirror.
@@ -131,6 +137,7 @@ impl<'a> MirrorSync<'a> {
         round.list_local().await?;
         match operation {
             Operation::Check => Box::pin(check(round, self.source)).await,
+            Operation::CheckAccess => Box::pin(check_access(round, self.source)).await,
             Operation::CreateTopics => {
                 Box::pin(topics::add_topics(round, self.source, history)).await?;
                 round.outcome.topics = topics::known_names(round).into_iter().collect();
@@ -200,6 +207,21 @@ async fn check(round: &mut Round<'_>, source: &Client) -> SyncResult {
         .map_err(|error| source_error("fetch records", "Read", &error))?;
     let has_topics = !topics.is_empty() || round.state.topics_of(round.mirror.id).next().is_some();
     Box::pin(check_hidden_topics(round, source, has_topics)).await
+}
+
+async fn check_access(round: &mut Round<'_>, source: &Client) -> SyncResult {
+    let mut topics: Vec<String> = round.local.topics.keys().cloned().collect();
+    topics.retain(|name| round.entry(name).is_some_and(|entry| entry.state.is_active()));
+    Box::pin(check_read_access(round, source, &topics))
+        .await
+        .map_err(|error| source_error("fetch records", "Read", &error))?;
+    topics.retain(|name| round.source.topics.contains_key(name));
+    Box::pin(configs::describe(round, Some(source), &topics)).await?;
+    Box::pin(source_groups::read(round, source, BTreeSet::new())).await?;
+    if round.mirror.definition.syncs_acls {
+        acls::read_source(round, source).await?;
+    }
+    Ok(())
 }
 
 /// Fetches at an offset that no log has. Any broker is suitable, because it checks access before leadership.
