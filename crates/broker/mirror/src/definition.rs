@@ -2,6 +2,7 @@
 //!
 //! The definition is stored as JSON in the metadata log, so it has no field for credentials.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use klamm_pattern::Pattern;
@@ -164,6 +165,29 @@ impl Filter {
 
     fn is_empty(&self) -> bool {
         self.include.is_empty() && self.exclude.is_empty()
+    }
+
+    /// Returns the selected names that the patterns spell out.
+    pub fn literal_names(&self) -> Result<Vec<String>, String> {
+        let matcher = self.compile()?;
+        let alternatives = self.include.iter().flat_map(|pattern| pattern.split('|'));
+        let mut names: Vec<String> = alternatives.map(|name| name.replace("\\.", ".")).collect();
+        let is_legal = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+        names.retain(|name| !name.is_empty() && name.chars().all(is_legal) && matcher.matches(name) == Ok(true));
+        Ok(names)
+    }
+
+    /// Returns the literal names that match none of `known`. A dot in a name may be meant as a wildcard.
+    pub fn find_unknown_names(&self, known: &BTreeSet<&str>) -> Result<Vec<String>, String> {
+        let mut unknown = Vec::new();
+        for name in self.literal_names()? {
+            let pattern = compile(&name)?;
+            if !known.contains(name.as_str()) && !known.iter().any(|&other| matches!(pattern.matches(other), Ok(true)))
+            {
+                unknown.push(name);
+            }
+        }
+        Ok(unknown)
     }
 
     pub fn compile(&self) -> Result<Matcher, String> {

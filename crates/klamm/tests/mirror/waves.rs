@@ -241,3 +241,18 @@ fn a_repeated_promotion_notes_the_age_of_its_results() {
     let repeated = destination.mirror("promote main", 0);
     assert_finding(&repeated["notes"], "state", &["date from", "group offsets"]);
 }
+
+#[test]
+fn a_misspelled_topic_is_reported() {
+    let source = Site::start_source("");
+    let destination = Site::start_destination("");
+    source.create_topics(&["orders", "log-1", "other"]);
+    let created = destination.create_mirror(&source, "main --topics orders,log-.,other,paymnets");
+    assert_finding(&created["notes"], "missing-topic", &["paymnets"]);
+    let rejected = destination.mirror("promote main --topics orders,lgo-1", 1);
+    assert_finding(&rejected["problems"], "setting", &["lgo-1"]);
+    assert_eq!(rejected["topics"], json!([]));
+    destination.mirror("promote main --topics orders,log-.,(a|b|c)-optional", 0);
+    let failover = destination.mirror("failover main --topics other,lgo-1", 0);
+    assert_finding(&failover["notes"], "setting", &["lgo-1"]);
+}

@@ -35,6 +35,8 @@ pub(super) async fn fail_over(destination: &Destination, request: &CutoverReques
         notes: [describe_losses(status), list_unsynced(status)].concat(),
         ..Outcome::default()
     };
+    let unknown = request.selection.find_unknown_names(&observation, &BTreeSet::new())?;
+    outcome.notes.extend(unknown);
     if status.mirror.definition.syncs_acls {
         let lockouts = Box::pin(describe_lockouts(destination, status)).await;
         outcome.notes.extend(lockouts);

@@ -19,13 +19,14 @@ mod topic_configs;
 mod update;
 mod verification;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use klamm_client::Client;
-use klamm_mirror::status::{Finding, MirrorStatus};
+use klamm_mirror::status::{Finding, FindingKind, MirrorStatus};
 use klamm_mirror::{Definition, Filter, Matcher, Mirror};
 
-use self::destination::Destination;
+use self::destination::{Destination, Observation};
 
 pub use outcome::{OperationError, Outcome};
 pub use verification::Verification;
@@ -35,7 +36,7 @@ pub struct Operator(Destination);
 
 /// The topics of a mirror to which an operation applies. The default is the whole mirror.
 #[derive(Clone, Debug, Default)]
-pub struct Selection(Option<Matcher>);
+pub struct Selection(Option<(Filter, Matcher)>);
 
 #[derive(Clone, Debug)]
 pub struct CreateRequest {
@@ -169,7 +170,8 @@ impl Selection {
             include: vec![pattern.to_owned()],
             exclude: Vec::new(),
         };
-        Ok(Self(Some(filter.compile().map_err(OperationError::Rejected)?)))
+        let matcher = filter.compile().map_err(OperationError::Rejected)?;
+        Ok(Self(Some((filter, matcher))))
     }
 
     fn is_whole_mirror(&self) -> bool {
@@ -179,8 +181,24 @@ impl Selection {
     fn contains(&self, topic: &str) -> Result<bool> {
         self.0
             .as_ref()
-            .map_or(Ok(true), |matcher| matcher.matches(topic))
+            .map_or(Ok(true), |(_, matcher)| matcher.matches(topic))
             .map_err(OperationError::Rejected)
+    }
+
+    /// Reports the selected names that are neither topics of the mirror nor among those that it has yet to create.
+    fn find_unknown_names(&self, observation: &Observation, expected: &BTreeSet<String>) -> Result<Vec<Finding>> {
+        let Some((filter, _)) = &self.0 else {
+            return Ok(Vec::new());
+        };
+        let Observation { state, status, .. } = observation;
+        let entries = state
+            .topics_of(status.mirror.id)
+            .chain(state.former_topics_of(status.mirror.id));
+        let mut known: BTreeSet<&str> = entries.map(|entry| entry.name.as_str()).collect();
+        known.extend(expected.iter().map(String::as_str));
+        let unknown = filter.find_unknown_names(&known).map_err(OperationError::Rejected)?;
+        let finding = Finding::new(FindingKind::Setting, "the mirror has no such topic; check --topics");
+        Ok(unknown.iter().map(|name| finding.clone().for_topic(name)).collect())
     }
 
     /// Rejects a pattern that selects no topic, so that a typing error is not reported as a success.

@@ -40,6 +40,8 @@ impl Proof {
         let source_topics = SourceTopics::read(source, &status.mirror.definition, &request.selection).await?;
         let mut problems = source_topics.find_missing(&observation);
         request.selection.require_match(status.topics.len() + problems.len())?;
+        let expected = &source_topics.matching;
+        problems.extend(request.selection.find_unknown_names(&observation, expected)?);
         let partitions = partitions_of(status.read_only_topics());
         let list = |timestamp, isolation| Offsets::list(source, &partitions, timestamp, isolation);
         let starts = list(EARLIEST_TIMESTAMP, ReadUncommitted)

@@ -263,15 +263,12 @@ async fn check_hidden_topics(round: &mut Round<'_>, source: &Client, has_topics:
             format!("the source's schemas are not copied; add {SCHEMAS_TOPIC} to the topics if consumers need them");
         round.outcome.notes.push(SyncFindingKind::MissingTopic.finding(message));
     }
-    let mut names: Vec<String> = filter
-        .include
-        .iter()
-        .flat_map(|pattern| pattern.split('|'))
-        .map(|name| name.replace("\\.", "."))
-        .collect();
-    names.retain(|name| {
-        name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c)) && matcher.matches(name) == Ok(true)
-    });
+    let unknown = filter.find_unknown_names(&round.source.topics.keys().map(String::as_str).collect());
+    for name in unknown.map_err(invalid)? {
+        let message = format!("the source lists no topic {name}; check its spelling, unless it will be created later");
+        round.outcome.notes.push(SyncFindingKind::MissingTopic.finding(message));
+    }
+    let mut names = filter.literal_names().map_err(invalid)?;
     names.push(PROBE_NAME.to_owned());
     let response = source
         .metadata(Some(&names))
