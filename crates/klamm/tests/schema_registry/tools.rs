@@ -93,6 +93,18 @@ fn json_is_written_and_read_in_all_formats() {
 }
 
 #[test]
+fn an_empty_schema_is_rejected_although_the_subject_has_a_version() {
+    let node = RegistryNode::start("");
+    success_output(&produce(&node, "--topic t", "value.schema=\"int\"", "1\n"));
+    let file = node.dir.path().join("schema");
+    let property = format!("value.schema.file={}", file.display());
+    for text in ["", "\u{feff} \r\n"] {
+        std::fs::write(&file, text).unwrap();
+        check_failure(&produce(&node, "--topic t", &property, ""), &["schema is empty"]);
+    }
+}
+
+#[test]
 fn a_property_selects_avros_json_encoding() {
     let node = RegistryNode::start("");
     let schema = r#"value.schema={"type":"bytes","logicalType":"decimal","precision":9,"scale":2}"#;

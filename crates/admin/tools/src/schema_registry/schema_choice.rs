@@ -51,6 +51,9 @@ impl SchemaChoice {
         let get = |key: &str| properties.get(&format!("{part}.{key}")).map(str::trim);
         let class = |key: &str| get(key).and_then(|class| class.rsplit('.').next());
         let from_text = |text: String| -> Result<Source, Failure> {
+            if text.trim().is_empty() {
+                bail!("The {part} schema is empty. Check {part}.schema or the file in {part}.schema.file.");
+            }
             let parse_type = |name: &str| {
                 SchemaType::from_name(&name.to_ascii_uppercase())
                     .ok_or_else(|| failure!("{part}.schema.type must be AVRO, PROTOBUF or JSON."))
@@ -158,7 +161,6 @@ fn detect_type(text: &str) -> SchemaType {
     {
         text = rest.trim_start();
     }
-    // An empty schema is valid in Protobuf, but is more likely an unset variable, which the registry should reject.
     if text.starts_with(|first: char| first.is_ascii_alphabetic()) {
         return SchemaType::Protobuf;
     }
