@@ -20,7 +20,7 @@ impl RoundTrips {
 
     /// Returns the estimate, or `None` if the session has had no response yet.
     pub(super) fn record_request(&mut self, now: Monotonic) -> Option<Duration> {
-        if let Some(responded_at) = self.responded_at.take() {
+        if let Some(responded_at) = self.responded_at.take().filter(|at| now.since(*at) < OUTAGE_MIN) {
             self.recent_ms.rotate_right(1);
             self.recent_ms[0] = Some(now.since(responded_at).min(ROUND_TRIP_MAX).as_millis() as u16);
         }
@@ -31,6 +31,8 @@ impl RoundTrips {
 
 /// No link on Earth needs longer.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(700);
+/// Such a pause says nothing about the distance.
+const OUTAGE_MIN: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {
@@ -38,12 +40,13 @@ mod tests {
 
     #[test]
     fn the_estimate_follows_the_distance_and_ignores_single_delays() {
-        let cases: [(&[u64], Option<u64>); 5] = [
+        let cases: [(&[u64], Option<u64>); 6] = [
             (&[], None),
             (&[1, 900, 400, 1, 3000], Some(1)),
             (&[1, 300, 310, 300, 900], Some(1)),
             (&[1, 300, 310, 300, 900, 305], Some(300)),
-            (&[5000], Some(700)),
+            (&[900], Some(700)),
+            (&[1, 1200, 1200, 1200, 1200, 1200], Some(1)),
         ];
         for (pauses_ms, expected_ms) in cases {
             let mut round_trips = RoundTrips::default();
