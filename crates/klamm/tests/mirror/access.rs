@@ -99,7 +99,21 @@ fn a_fence_that_precedes_the_first_sync_of_acls_is_reported() {
         .node
         .run_tool("acls --add --allow-principal User:app --producer --topic removed");
     destination.mirror("promote main --topics removed", 0);
-    destination.mirror("promote main --topics denied --keep-revocations", 0);
+    let kept = destination.mirror("promote main --topics denied --keep-revocations", 0);
+    assert_finding(&kept["notes"], "permission", &["denied", "no ACL lets"]);
+}
+
+#[test]
+fn the_schema_topic_needs_no_writer() {
+    let source = Site::start_source(SECURED);
+    let destination = Site::start_destination(SECURED);
+    source.create_topics(&["_schemas"]);
+    source
+        .node
+        .run_tool("acls --add --allow-principal User:mirror --operation Read --topic _schemas");
+    destination.create_mirror(&source, "main --acls");
+    wait_until(|| destination.node.run_tool("acls --list").contains("User:mirror"));
+    destination.mirror("promote main", 0);
 }
 
 #[test]

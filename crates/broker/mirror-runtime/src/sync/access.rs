@@ -11,6 +11,7 @@ use klamm_types::TopicPartition;
 use super::acls::{self, SyncedAcls};
 use super::command::PromotionStep;
 use super::round::{Round, SyncResult, invalid, source_error};
+use super::schemas::SCHEMAS_TOPIC;
 use crate::store::HistoryReader;
 
 pub(super) async fn sync(
@@ -51,6 +52,7 @@ pub(super) async fn sync(
         }
     }
     if keeps_revocations {
+        report_missing_writers(round, &scope.topics, &synced.local, true);
         return Ok(());
     }
     Box::pin(undo_revocations(round, source, &scope.topics, synced, step)).await
@@ -100,7 +102,7 @@ async fn undo_revocations(
             format!("the promotion {action} {acl} here, so that producers can write; --keep-revocations prevents that");
         round.outcome.notes.push(SyncFindingKind::Permission.finding(message));
     }
-    report_missing_writers(round, topics, &local);
+    report_missing_writers(round, topics, &local, false);
     if step == PromotionStep::Stopped {
         let (denials, grants): (Vec<_>, Vec<_>) = writes.into_iter().partition(restricts_writes);
         acls::create(round, &grants, &BTreeSet::new()).await?;
@@ -158,9 +160,7 @@ async fn compare_unsynced(
                 }
             }
             report_local_denials(round, scope, &originals, &local);
-            if !keeps_revocations {
-                report_missing_writers(round, &scope.topics, &local);
-            }
+            report_missing_writers(round, &scope.topics, &local, keeps_revocations);
             return Ok(());
         }
     };
@@ -169,15 +169,23 @@ async fn compare_unsynced(
 }
 
 /// Names the topics whose producers may have lost their access before the mirror could record it.
-fn report_missing_writers(round: &mut Round<'_>, topics: &BTreeSet<&str>, local: &BTreeSet<Acl>) {
-    let message = "no ACL lets a producer write here; grant Write with klamm acls, or pass --keep-revocations if only \
-                   super users write";
+fn report_missing_writers(
+    round: &mut Round<'_>,
+    topics: &BTreeSet<&str>,
+    local: &BTreeSet<Acl>,
+    keeps_revocations: bool,
+) {
+    let message = "no ACL lets a producer write here; grant Write to the topic's producers with klamm acls";
     for &topic in topics {
-        if lacks_writer(topic, local) {
-            round.add_difference(
-                Check::Access,
-                SyncFindingKind::Permission.finding(message).with_topic(topic),
-            );
+        if !lacks_writer(topic, local) {
+            continue;
+        }
+        let finding = SyncFindingKind::Permission.finding(message).with_topic(topic);
+        // The built-in registry needs no ACL.
+        if keeps_revocations || topic == SCHEMAS_TOPIC {
+            round.outcome.notes.push(finding);
+        } else {
+            round.add_difference(Check::Access, finding);
         }
     }
 }
