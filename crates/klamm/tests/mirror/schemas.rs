@@ -55,6 +55,24 @@ fn records_are_unproven_until_the_schemas_are_mirrored_or_excluded() {
     copy.mirror("promote main --topics c", 0);
 }
 
+#[test]
+fn records_are_unproven_while_the_copy_lacks_schemas() {
+    let (source, copy) = Site::start_mirrored(&["a", "b", "c", "_schemas"]);
+    copy.mirror("pause main --topics _schemas", 0);
+    source.append("_schemas", 10..11);
+    assert_finding(
+        &copy.mirror("promote main --topics a", 2)["notes"],
+        "missing-topic",
+        &["newest schemas"],
+    );
+    copy.mirror("resume main --topics _schemas", 0);
+    copy.mirror("promote main --topics _schemas", 0);
+    copy.mirror("promote main --topics b", 0);
+    source.append("_schemas", 11..12);
+    copy.append("_schemas", 11..12);
+    copy.mirror("promote main --topics c", 2);
+}
+
 fn start(start_site: fn(&str) -> Site) -> (Site, RegistryApi) {
     let port = reserve_port_pair();
     (

@@ -179,7 +179,7 @@ async fn sync_once(
     if round.has_changes {
         return Ok(());
     }
-    schemas::check_promotion(round)?;
+    Box::pin(schemas::check_promotion(round, source, history)).await?;
     let result = Box::pin(access::sync(round, source, history, step, keeps_revocations)).await;
     round.report(result);
     Box::pin(configs::sync(round, source, &Vec::from_iter(followed))).await
