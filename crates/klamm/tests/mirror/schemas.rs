@@ -73,6 +73,14 @@ fn records_are_unproven_while_the_copy_lacks_schemas() {
     copy.mirror("promote main --topics c", 2);
 }
 
+#[test]
+fn the_failback_of_a_wave_needs_no_copy_of_schemas_that_have_not_moved() {
+    let (old, new) = Site::start_mirrored(&["a", "_schemas"]);
+    new.mirror("promote main --topics a", 0);
+    old.create_mirror(&new, "back --reverse --topics a");
+    old.mirror("promote back", 0);
+}
+
 fn start(start_site: fn(&str) -> Site) -> (Site, RegistryApi) {
     let port = reserve_port_pair();
     (

@@ -4,17 +4,20 @@ use std::collections::BTreeMap;
 
 use klamm_client::{Client, IsolationLevel, LATEST_TIMESTAMP};
 use klamm_mirror::status::Check;
-use klamm_mirror::sync::SyncFindingKind;
+use klamm_mirror::sync::{SyncFindingKind, TopicConfigs};
 use klamm_mirror::{Filter, TopicEntry};
 use klamm_types::TopicPartition;
 
-use super::leaders;
 use super::round::{Round, SyncResult, invalid, source_error};
+use super::{configs, leaders};
 use crate::store::HistoryReader;
 
 /// Leaves the records unproven if the schemas are missing, because a registry here would assign their IDs to other schemas.
 pub(super) async fn check_promotion(round: &mut Round<'_>, source: &Client, history: &mut HistoryReader) -> SyncResult {
     if are_missing(round)? {
+        if Box::pin(is_original_here(round, source)).await? {
+            return Ok(());
+        }
         let message = format!(
             "the source's {SCHEMAS_TOPIC} has no copy, so a registry on this cluster can decode records with a wrong \
              schema; add it with update --topics, or with --exclude-topics if these clients do not need it here"
@@ -35,6 +38,17 @@ pub(super) async fn check_promotion(round: &mut Round<'_>, source: &Client, hist
         round.add_difference(Check::Records, SyncFindingKind::MissingTopic.finding(message));
     }
     Ok(())
+}
+
+/// Returns whether this is the failback of a wave from a cluster whose schema topic is still a read-only copy.
+async fn is_original_here(round: &mut Round<'_>, source: &Client) -> SyncResult<bool> {
+    let is_reversed = round.state.topics_of(round.mirror.id).any(|entry| entry.generation > 0);
+    if !is_reversed || !round.local.topics.contains_key(SCHEMAS_TOPIC) {
+        return Ok(false);
+    }
+    let topics = [SCHEMAS_TOPIC.to_owned()];
+    let described = configs::describe(round, Some(source), &topics).await?;
+    Ok(described.values().any(TopicConfigs::has_barrier))
 }
 
 /// Returns whether the copy has reached the source's end. Records that were written here after its cutover do not count.
