@@ -44,7 +44,8 @@ fn records_are_unproven_until_the_schemas_are_mirrored_or_excluded() {
     let source = Site::start_source("");
     let copy = Site::start_destination("");
     source.create_topics(&["a", "b", "c", "d", "_schemas"]);
-    copy.create_mirror(&source, "main --topics a,b,c");
+    let created = copy.create_mirror(&source, "main --topics a,b,c");
+    assert_finding(&created["notes"], "missing-topic", &["schemas are not copied"]);
     let promoted = copy.mirror("promote main --topics a", 2);
     assert_finding(&promoted["checklist"][0]["differences"], "missing-topic", &["_schemas"]);
     copy.create_mirror(&source, "plain --topics d --exclude-topics _schemas");
