@@ -97,6 +97,14 @@ pub(super) fn plan_protection(
         plan.missing.push(format!(
 "the replication factor is {replicas} here and {source_replicas} at the source; add replicas, or accept it with \
              update --replication-factor"));
+    } else if round.mirror.definition.replication_factor.is_none()
+        && let Some((copy, source)) = round.local.topics.get(topic).zip(round.source.topics.get(topic))
+        && let Some(partition) = copy.find_less_replicated(source)
+    {
+        plan.missing.push(format!(
+            "partition {partition} has more replicas at the source; unless it is being reassigned there, add replicas, \
+             or accept it with update --replication-factor"
+        ));
     }
     let finding = |message: &str| SyncFindingKind::Setting.finding(message).with_topic(topic);
     for message in &plan.missing {

@@ -50,6 +50,8 @@ pub(super) struct ListedTopic {
     pub(super) is_internal: bool,
     /// The lowest replica count of a partition, because a reassignment adds replicas temporarily.
     pub(super) replicas: usize,
+    /// The replica count of each partition.
+    pub(super) replica_counts: BTreeMap<i32, usize>,
     /// The leader of each partition, or -1.
     pub(super) leaders: BTreeMap<i32, i32>,
 }
@@ -161,6 +163,15 @@ impl<'a> Round<'a> {
     }
 }
 
+impl ListedTopic {
+    /// Returns a partition that has fewer replicas than in `source`.
+    pub(super) fn find_less_replicated(&self, source: &Self) -> Option<i32> {
+        self.replica_counts
+            .iter()
+            .find_map(|(partition, count)| (count < source.replica_counts.get(partition)?).then_some(*partition))
+    }
+}
+
 impl From<MetadataResponse> for Listing {
     fn from(response: MetadataResponse) -> Self {
         let topics = response.topics.into_iter().filter_map(|topic| {
@@ -180,6 +191,11 @@ impl From<MetadataResponse> for Listing {
                         .map(|partition| partition.replica_nodes.len())
                         .min()
                         .unwrap_or(0),
+                    replica_counts: topic
+                        .partitions
+                        .iter()
+                        .map(|partition| (partition.partition_index, partition.replica_nodes.len()))
+                        .collect(),
                     leaders,
                 },
             ))
@@ -246,3 +262,22 @@ pub(super) fn omitted() -> ClientError {
 
 /// A topic and group name whose denial shows that ACLs may hide others from a listing.
 pub(super) const PROBE_NAME: &str = "klamm-mirror-permission-check";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn replica_counts_are_compared_per_partition() {
+        let topic = |counts: [usize; 2]| ListedTopic {
+            id: Uuid::default(),
+            is_internal: false,
+            replicas: counts[0],
+            replica_counts: (0..).zip(counts).collect(),
+            leaders: BTreeMap::new(),
+        };
+        for (local, expected) in [([1, 1], Some(1)), ([1, 2], None), ([3, 3], None)] {
+            assert_eq!(topic(local).find_less_replicated(&topic([1, 2])), expected);
+        }
+    }
+}
