@@ -403,3 +403,37 @@ fn a_dry_run_rejects_an_unknown_partition_and_an_unreachable_leader() {
         assert!(text.contains("broker 1 is still a leader"), "{text}");
     });
 }
+
+/// Elects broker 1 with a gap that it has no space to copy, and returns the missing batches.
+async fn elect_with_uncopied_gap(simulation: &Simulation) -> (Cluster, Vec<u8>) {
+    let properties =
+        "log.cleanup.policy=compact\nlog.cleaner.min.compaction.lag.ms=3600000\nklamm.set.aside.max.bytes=1";
+    let (mut cluster, _) = start(simulation, properties, 20).await;
+    let segments = files(&cluster, 1, "t-0", ".log");
+    let lost = cluster.hosts[1].disk.read(&segments[2]).unwrap();
+    restart(&mut cluster, &[0, 2, 3, 1], |cluster| {
+        lose_segment_data(cluster, 1, 12);
+        lose_tail(cluster, 2, "t-0", 19);
+        lose_tail(cluster, 3, "t-0", 10);
+    })
+    .await;
+    sleep_seconds(10).await;
+    (cluster, lost)
+}
+
+async fn restart_with_set_aside_space(cluster: &mut Cluster) {
+    cluster.stop(1).await;
+    cluster.extra += "\nklamm.set.aside.max.bytes=100000";
+    cluster.start_node(1).await.unwrap();
+    sleep_seconds(10).await;
+}
+
+#[test]
+fn the_copy_of_a_gap_resumes_after_a_restart() {
+    sim::run(1, |simulation| async move {
+        let (mut cluster, lost) = elect_with_uncopied_gap(&simulation).await;
+        restart_with_set_aside_space(&mut cluster).await;
+        assert_eq!(read_files(&cluster, 1, "", ".unconfirmed.log"), lost);
+        assert!(files(&cluster, 1, "t-0", "uncopied-gaps").is_empty());
+    });
+}

@@ -1,9 +1,12 @@
 //! Sets aside the records that other replicas have in the gaps of a log that was elected after a power loss (decision 41).
 //!
 //! Those replicas cannot see the leader's gap, so a reassignment or a reconciliation would remove the only copy.
+//! A file in the partition directory lists the gaps until they are copied, because a later recovery does not find them again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+use std::io::ErrorKind;
 use std::ops::Range;
+use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -25,17 +28,25 @@ pub(crate) struct GapCopier {
     context: Arc<BrokerContext>,
     cluster: Arc<ClusterView>,
     set_aside: Arc<SetAsideRecords>,
-    /// At most one entry for each recovered segment.
-    gaps: Mutex<Vec<Gap>>,
+    /// At most one entry for each opened log. The first entry stays in the queue while it is being copied.
+    logs: Mutex<VecDeque<LogGaps>>,
     added: Notify,
     failure_logs: LogRateLimiter,
 }
 
-#[derive(Debug)]
-struct Gap {
+#[derive(Clone, Debug)]
+struct LogGaps {
     partition: Weak<Partition>,
+    gaps: Vec<Gap>,
+}
+
+#[derive(Clone, Debug)]
+struct Gap {
     offsets: Range<Offset>,
-    was_elected: bool,
+    /// Whether an earlier process found the gap. The scrubber may have filled its start since.
+    is_inherited: bool,
+    /// Whether the log still had the gap as a member of the ISR.
+    is_confirmed: bool,
     /// The next offset to copy from each replica. All replicas are read, because each can have a different part.
     positions: BTreeMap<NodeId, Offset>,
 }
@@ -50,63 +61,123 @@ impl GapCopier {
             context: context.clone(),
             cluster: cluster.clone(),
             set_aside: set_aside.clone(),
-            gaps: Mutex::default(),
+            logs: Mutex::default(),
             added: Notify::new(),
             failure_logs: LogRateLimiter::default(),
         })
     }
 
-    /// Registers the gaps that recovery has found in a log.
-    pub(crate) fn watch(&self, partition: &Arc<Partition>, gaps: Vec<Range<Offset>>) {
-        for offsets in gaps {
-            self.gaps.lock().push(Gap {
-                partition: Arc::downgrade(partition),
-                offsets,
-                was_elected: false,
+    /// Registers the gaps that recovery has found in a log, and those that an earlier process left. Blocks on disk I/O.
+    pub(crate) fn watch(&self, partition: &Arc<Partition>, mut found: Vec<Range<Offset>>) {
+        let path = partition.inspect(|log| (log.segments().count() > 1).then(|| log.dir().join(FILE_NAME)));
+        let Some(path) = path.flatten() else { return };
+        let inherited = self.read_gaps(&path);
+        found.retain(|offsets| !inherited.contains(offsets));
+        let mut gaps = Vec::new();
+        let mut lines = Vec::new();
+        for offsets in inherited.iter().chain(&found) {
+            lines.push(format!("{} {}\n", offsets.start.0, offsets.end.0));
+            gaps.push(Gap {
+                offsets: offsets.clone(),
+                is_inherited: inherited.contains(offsets),
+                is_confirmed: false,
                 positions: BTreeMap::new(),
             });
+        }
+        if !found.is_empty()
+            && let Err(error) = self.context.io.disk.replace(&path, lines.concat().as_bytes())
+        {
+            tracing::warn!(path = %path.display(), %error, "cannot record a log's gaps; do not restart until they are copied");
+        }
+        if !gaps.is_empty() {
+            let partition = Arc::downgrade(partition);
+            self.logs.lock().push_back(LogGaps { partition, gaps });
             self.added.notify_one();
+        }
+    }
+
+    fn read_gaps(&self, path: &Path) -> Vec<Range<Offset>> {
+        match self.context.io.disk.read(path) {
+            Ok(bytes) => String::from_utf8_lossy(&bytes).lines().filter_map(parse_gap).collect(),
+            Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+            Err(error) => {
+                tracing::warn!(path = %path.display(), %error, "cannot read a log's gaps; check the disk and restart");
+                Vec::new()
+            }
         }
     }
 
     pub(super) async fn run(self: Arc<Self>, repairer: Arc<SegmentRepairer>) {
         loop {
             self.added.notified().await;
-            let gaps = std::mem::take(&mut *self.gaps.lock());
-            for mut gap in gaps {
-                if !self.advance(&repairer, &mut gap).await {
-                    self.gaps.lock().push(gap);
-                    self.added.notify_one();
-                }
+            let count = self.logs.lock().len();
+            for _ in 0..count {
+                let first = self.logs.lock().front().cloned();
+                let Some(mut log) = first else { break };
+                self.advance_log(&repairer, &mut log).await;
+                self.requeue_first(log);
             }
             time::sleep(RETRY_BACKOFF).await;
         }
     }
 
-    /// Returns whether the gap needs no further work.
-    async fn advance(&self, repairer: &SegmentRepairer, gap: &mut Gap) -> bool {
-        let Some(partition) = gap.partition.upgrade() else {
-            return true;
+    fn requeue_first(&self, log: LogGaps) {
+        let mut logs = self.logs.lock();
+        logs.pop_front();
+        if !log.gaps.is_empty() {
+            logs.push_back(log);
+            self.added.notify_one();
+        }
+    }
+
+    /// Removes the gaps that need no further work, and the file together with the last one.
+    async fn advance_log(&self, repairer: &SegmentRepairer, log: &mut LogGaps) {
+        let gaps = std::mem::take(&mut log.gaps);
+        let Some(partition) = log.partition.upgrade() else {
+            return;
         };
+        for mut gap in gaps {
+            if !self.advance(repairer, &partition, &mut gap).await {
+                log.gaps.push(gap);
+            }
+        }
+        let path = partition.inspect(|snapshot| snapshot.dir().join(FILE_NAME));
+        let Some(path) = path.filter(|_| log.gaps.is_empty()) else {
+            return;
+        };
+        let context = self.context.clone();
+        let remove = move || context.io.disk.remove_file(&path);
+        if let Err(error) = self.context.io.disk_threads.run(remove).await {
+            // The next start only repeats the copy.
+            tracing::debug!(partition = %partition.name(), %error, "cannot remove the list of a log's gaps");
+        }
+    }
+
+    /// Returns whether the gap needs no further work.
+    async fn advance(&self, repairer: &SegmentRepairer, partition: &Arc<Partition>, gap: &mut Gap) -> bool {
         let Some(status) = partition.inspect(|log| *log.status()) else {
             return true;
         };
-        if status.suspect_offset.is_some() || partition.is_disk_hung() {
+        if status.suspect_offset.is_some() || partition.is_disk_hung() || !repairer.is_in_sync(partition) {
             return false;
         }
         let start = gap.offsets.start.max(status.log_start_offset);
         let end = gap.offsets.end;
-        // A follower has fetched the records again, even if it has become the leader since.
-        gap.was_elected = gap.was_elected || (partition.is_leader() && !self.has_records(&partition, start..end).await);
-        if !gap.was_elected {
+        if start >= end || status.log_end_offset < end {
+            return true;
+        }
+        // A follower has usually fetched the records again.
+        let checked_from = if gap.is_inherited { end - 1 } else { start };
+        gap.is_confirmed = gap.is_confirmed || !self.has_records(partition, checked_from..end).await;
+        if !gap.is_confirmed {
             return true;
         }
         let mut is_done = true;
-        for (replica, is_in_sync) in repairer.other_replicas(&partition) {
+        for (replica, is_in_sync) in repairer.other_replicas(partition) {
             let mut remaining = gap.positions.get(&replica).map_or(start, |next| start.max(*next))..end;
             if is_in_sync
                 && !remaining.is_empty()
-                && let Err(reason) = self.copy_from(repairer, replica, &partition, &mut remaining).await
+                && let Err(reason) = self.copy_from(repairer, replica, partition, &mut remaining).await
                 && self.failure_logs.is_due(self.context.io.clock.monotonic())
             {
                 tracing::warn!(
@@ -170,4 +241,11 @@ fn find_batches_in(records: &[u8], gap: &Range<Offset>) -> Option<(Range<Offset>
         .reduce(|(first, total), (last, size)| (first.start..last.end, total + size))
 }
 
+/// Parses a line with the first offset of a gap and the offset after it.
+fn parse_gap(line: &str) -> Option<Range<Offset>> {
+    let (start, end) = line.split_once(' ')?;
+    Some(Offset(start.parse().ok()?)..Offset(end.parse().ok()?))
+}
+
+const FILE_NAME: &str = "uncopied-gaps";
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);

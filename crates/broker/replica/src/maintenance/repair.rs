@@ -179,6 +179,14 @@ impl SegmentRepairer {
         }
     }
 
+    /// Returns whether the applied metadata lists this broker in the partition's ISR.
+    pub(super) fn is_in_sync(&self, partition: &Partition) -> bool {
+        let progress = self.metadata.lock();
+        let topics = &progress.image().topics;
+        let registration = topics.partition(partition.topic_id(), partition.name().partition);
+        registration.is_some_and(|registration| registration.isr.contains(&self.context.node_id))
+    }
+
     /// Returns the other replicas and whether each is in sync, starting with those that are. A reconciling follower cannot join
     /// the ISR before the repair.
     pub(super) fn other_replicas(&self, partition: &Partition) -> Vec<(NodeId, bool)> {
