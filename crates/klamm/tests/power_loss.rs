@@ -437,3 +437,16 @@ fn the_copy_of_a_gap_resumes_after_a_restart() {
         assert!(files(&cluster, 1, "t-0", "uncopied-gaps").is_empty());
     });
 }
+
+#[test]
+fn the_cluster_is_unhealthy_until_a_gap_is_copied() {
+    sim::run(1, |simulation| async move {
+        let (mut cluster, _) = elect_with_uncopied_gap(&simulation).await;
+        let status = output(&cluster, "status", "").await;
+        let (_, problems) = status.split_once("The cluster is not healthy").expect(&status);
+        assert!(problems.contains("Broker 1 has not yet copied"), "{status}");
+        restart_with_set_aside_space(&mut cluster).await;
+        let status = output(&cluster, "status", "").await;
+        assert!(!status.contains("has not yet copied"), "{status}");
+    });
+}

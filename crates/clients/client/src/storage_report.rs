@@ -6,13 +6,13 @@
 //! ```text
 //! remote problems, one per line │ corrupt segments (8) │ per log directory: path, stray directories (8), stray bytes (8)
 //! ```
-//! A second field has one note per line.
+//! A second field has one note per line, and a third has one problem per line.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use klamm_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
-use klamm_protocol::private_tags::{STORAGE_NOTES_TAG, STORAGE_REPORT_TAG};
+use klamm_protocol::private_tags::{STORAGE_NOTES_TAG, STORAGE_PROBLEMS_TAG, STORAGE_REPORT_TAG};
 
 use crate::requests;
 
@@ -73,16 +73,26 @@ impl StorageReport {
 
     /// Returns the states that an operator should know about, as clauses whose subject is the broker.
     pub fn notes_of(response: &DescribeLogDirsResponse) -> Vec<String> {
-        let field = response
-            .unknown_tagged_fields
-            .iter()
-            .find(|(tag, _)| *tag == STORAGE_NOTES_TAG);
+        Self::lines_of(response, STORAGE_NOTES_TAG)
+    }
+
+    /// Returns the states that make the cluster unhealthy, as clauses whose subject is the broker.
+    pub fn problems_of(response: &DescribeLogDirsResponse) -> Vec<String> {
+        Self::lines_of(response, STORAGE_PROBLEMS_TAG)
+    }
+
+    fn lines_of(response: &DescribeLogDirsResponse, wanted: u32) -> Vec<String> {
+        let field = response.unknown_tagged_fields.iter().find(|(tag, _)| *tag == wanted);
         let text = field.and_then(|(_, field)| std::str::from_utf8(field).ok());
         text.unwrap_or_default().lines().map(str::to_owned).collect()
     }
 
     pub fn notes_to_tagged_field(notes: &[String]) -> (u32, Bytes) {
         (STORAGE_NOTES_TAG, notes.join("\n").into())
+    }
+
+    pub fn problems_to_tagged_field(problems: &[String]) -> (u32, Bytes) {
+        (STORAGE_PROBLEMS_TAG, problems.join("\n").into())
     }
 
     pub fn strays_in(&self, log_dir: &str) -> StrayData {

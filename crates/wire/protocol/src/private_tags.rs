@@ -42,6 +42,7 @@ private_tags! {
         SOURCE_PROBE_TAG = 0x4b58;
         VOTER_PROBE_TAG = 0x4b5a;
         STORAGE_NOTES_TAG = 0x4b63;
+        STORAGE_PROBLEMS_TAG = 0x4b64;
     }
     ListOffsets {
         /// An empty field of a requested partition. The partition's response then has a summary of the replica's log.

@@ -47,6 +47,9 @@ pub(super) struct BrokerStatus {
     /// The set-aside records and the missing segments, which become notes of the status.
     #[serde(skip)]
     pub(super) storage_notes: Vec<String>,
+    /// The uncopied gaps, which become problems of the status.
+    #[serde(skip)]
+    pub(super) storage_problems: Vec<String>,
     #[serde(flatten)]
     pub(super) load: ReplicaCounts,
     /// The address at which the broker has responded while it was unfenced.
@@ -272,6 +275,7 @@ async fn read_version_and_disks(
     ClientError::check(response.error_code, None)?;
     let report = StorageReport::of(&response);
     broker.storage_notes = StorageReport::notes_of(&response);
+    broker.storage_problems = StorageReport::problems_of(&response);
     broker.remote_storage_problems = report.as_ref().map(|report| report.remote_problems.clone());
     broker.corrupt_segments = report.as_ref().map(|report| report.corrupt_segments);
     let disks = response.results.into_iter().map(|directory| {

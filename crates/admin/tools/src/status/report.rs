@@ -305,6 +305,8 @@ fn broker_problems(broker: &BrokerStatus) -> Vec<String> {
     let impaired = impaired.map(|reason| format!("Broker {id} is impaired: {reason}"));
     let remote = broker.remote_storage_problems.iter().flatten();
     let remote = remote.map(|problem| format!("Tiered storage on broker {id}: {problem}"));
+    let storage = broker.storage_problems.iter();
+    let storage = storage.map(|problem| format!("Broker {id} {problem}"));
     let corrupt = broker.corrupt_segments.filter(|count| *count > 0).map(|count| {
         format!(
             "Broker {id} has corrupt segments ({count}), which its log names. If no replica can repair them, \
@@ -317,6 +319,7 @@ fn broker_problems(broker: &BrokerStatus) -> Vec<String> {
         .chain(stale)
         .chain(offline)
         .chain(corrupt)
+        .chain(storage)
         .chain(remote)
         .collect()
 }

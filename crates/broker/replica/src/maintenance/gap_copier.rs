@@ -96,6 +96,18 @@ impl GapCopier {
         }
     }
 
+    /// Describes the uncopied gaps in a clause whose subject is this broker. Returns `None` if there are none.
+    pub(crate) fn describe(&self) -> Option<String> {
+        let logs = self.logs.lock();
+        let first = logs.iter().find_map(|log| log.partition.upgrade())?;
+        Some(format!(
+            "has not yet copied the records in the gaps of {} partition(s), such as {}. Do not reassign them, because \
+             another replica may have the only copy. If this persists with all replicas in sync, see the broker's log",
+            logs.len(),
+            first.name()
+        ))
+    }
+
     fn read_gaps(&self, path: &Path) -> Vec<Range<Offset>> {
         match self.context.io.disk.read(path) {
             Ok(bytes) => String::from_utf8_lossy(&bytes).lines().filter_map(parse_gap).collect(),

@@ -31,7 +31,7 @@ pub(crate) struct Scrubber {
     table: Arc<TopicTable>,
     corrupt_segments: Arc<CorruptSegments>,
     repairer: Arc<SegmentRepairer>,
-    gap_copier: Arc<GapCopier>,
+    pub(crate) gap_copier: Arc<GapCopier>,
     failures: Arc<FailureHandler>,
     checked_bytes: AtomicU64,
     pub(crate) missing_segments: MissingSegments,

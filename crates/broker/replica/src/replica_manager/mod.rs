@@ -188,6 +188,11 @@ impl ReplicaManager {
         notes
     }
 
+    /// Describes the states that put records at risk, in clauses whose subject is this broker.
+    pub fn storage_problems(&self) -> Vec<String> {
+        Vec::from_iter(self.maintenance.scrubber.gap_copier.describe())
+    }
+
     pub fn isr(&self) -> &IsrTracker {
         &self.isr
     }

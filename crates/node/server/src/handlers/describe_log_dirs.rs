@@ -89,7 +89,8 @@ pub(crate) fn handle(
                     let report = storage_report(&broker, &replicas);
                     response.unknown_tagged_fields.push(report.to_tagged_field());
                     let notes = StorageReport::notes_to_tagged_field(&replicas.storage_notes());
-                    response.unknown_tagged_fields.push(notes);
+                    let problems = StorageReport::problems_to_tagged_field(&replicas.storage_problems());
+                    response.unknown_tagged_fields.extend([notes, problems]);
                 }
                 response
             }
