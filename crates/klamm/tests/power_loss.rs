@@ -282,6 +282,8 @@ fn a_removed_segment_is_reported() {
             status.contains("Broker 2 has no segment with the offsets 6 to 11 of t-0"),
             "{status}"
         );
+        let (_, problems) = status.split_once("The cluster is not healthy").expect(&status);
+        assert!(problems.contains("Broker 2 cannot restore records"), "{status}");
     });
 }
 

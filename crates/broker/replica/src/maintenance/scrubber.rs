@@ -13,7 +13,8 @@ use std::time::Duration;
 use klamm_config::keys;
 use klamm_io::{TaskKind, Tasks, time};
 use klamm_log::{Corruption, FileRegion, LogError, Scrub, ScrubStep};
-use klamm_types::Offset;
+use klamm_types::{Offset, TopicPartition};
+use parking_lot::Mutex;
 
 use super::{GapCopier, SegmentRepairer};
 use crate::context::BrokerContext;
@@ -34,6 +35,8 @@ pub(crate) struct Scrubber {
     pub(crate) gap_copier: Arc<GapCopier>,
     failures: Arc<FailureHandler>,
     checked_bytes: AtomicU64,
+    /// The logs that lack records which another replica has, but whose copy was unusable.
+    unrestorable: Mutex<Vec<TopicPartition>>,
     pub(crate) missing_segments: MissingSegments,
 }
 
@@ -54,12 +57,24 @@ impl Scrubber {
             gap_copier: gap_copier.clone(),
             failures: failures.clone(),
             checked_bytes: AtomicU64::default(),
+            unrestorable: Mutex::default(),
             missing_segments: MissingSegments::default(),
         })
     }
 
     pub(crate) fn damaged_count(&self) -> usize {
         self.corrupt_segments.confirmed_count()
+    }
+
+    /// Describes the gaps that cannot be filled in a clause whose subject is this broker. Returns `None` if there are none.
+    pub(crate) fn describe_unrestorable(&self) -> Option<String> {
+        let names = self.unrestorable.lock();
+        let first = names.first()?;
+        Some(format!(
+            "cannot restore records that another replica has, in {} partition(s) such as {first}. Move the leadership \
+             to that replica, and replace this one",
+            names.len()
+        ))
     }
 
     pub(crate) fn checked_bytes(&self) -> u64 {
@@ -132,6 +147,7 @@ impl Scrubber {
         loop {
             time::sleep(self.scrub_interval().min(RETRY_BACKOFF)).await;
             let copied_before = std::mem::take(&mut copied);
+            let mut unrestorable = Vec::new();
             for partition in self.missing_segments.partitions() {
                 if partition.is_disk_hung() {
                     continue;
@@ -144,8 +160,12 @@ impl Scrubber {
                 if copied_before.contains(&key) || self.repairer.fill_gap(&partition, &missing).await {
                     copied.insert(key);
                     self.check_for_gap(&partition).await;
+                    if self.missing_segments.get(&partition) == Some(missing) {
+                        unrestorable.push(partition.name().clone());
+                    }
                 }
             }
+            *self.unrestorable.lock() = unrestorable;
         }
     }
 

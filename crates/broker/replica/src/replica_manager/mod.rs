@@ -190,7 +190,10 @@ impl ReplicaManager {
 
     /// Describes the states that put records at risk, in clauses whose subject is this broker.
     pub fn storage_problems(&self) -> Vec<String> {
-        Vec::from_iter(self.maintenance.scrubber.gap_copier.describe())
+        let scrubber = &self.maintenance.scrubber;
+        let mut problems = Vec::from_iter(scrubber.gap_copier.describe());
+        problems.extend(scrubber.describe_unrestorable());
+        problems
     }
 
     pub fn isr(&self) -> &IsrTracker {
