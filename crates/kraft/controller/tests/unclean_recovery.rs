@@ -116,6 +116,8 @@ fn the_last_leader_is_replaced_only_by_a_log_that_has_all_its_records() {
     check(later_epoch(90, 100), log(300), log(0), 1);
     check(log(100), with_gap(50, 300), log(0), 1);
     check(log(100), with_gap(120, 300), log(200), 3);
+    check(log(100), with_gap(120, 300), log(110), 2);
+    check(log(100), with_gap(120, 300).with_marker_in_doubt(true), log(110), 3);
     check(with_gap(50, 100), log(99), log(100), 3);
     check(with_gap(50, 100), log(99), log(0), 1);
     check(log_with(200, 200, &[]), log(100), log(0), 1);

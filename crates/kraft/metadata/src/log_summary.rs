@@ -1,7 +1,7 @@
 //! Describes the end of a replica's log, and finds the most complete log of a leaderless partition (decision 41).
 //!
 //! ```text
-//! end offset i64 │ intact end offset i64 │ count i8 │ per leader epoch: epoch i32, start offset i64
+//! end offset i64 │ intact end offset i64 │ may lack a marker i8 │ count i8 │ per leader epoch: epoch i32, start offset i64
 //! ```
 
 use std::fmt;
@@ -16,6 +16,8 @@ pub struct LogSummary {
     pub end: Offset,
     /// The start of the first gap that a power loss may have left, or `end` if there is none.
     pub intact_end: Offset,
+    /// Whether a gap may have had a transaction marker. Such a log could expose aborted records.
+    may_lack_marker: bool,
     /// The last leader epochs that have records, with their start offsets, in increasing order.
     epochs: Vec<(LeaderEpoch, Offset)>,
 }
@@ -41,7 +43,15 @@ impl LogSummary {
         Self {
             end,
             intact_end: intact_end.min(end),
+            may_lack_marker: false,
             epochs,
+        }
+    }
+
+    pub fn with_marker_in_doubt(self, may_lack_marker: bool) -> Self {
+        Self {
+            may_lack_marker,
+            ..self
         }
     }
 
@@ -84,6 +94,7 @@ impl LogSummary {
     pub fn encode(&self, out: &mut Encoder) {
         out.i64(self.end.0);
         out.i64(self.intact_end.0);
+        out.i8(self.may_lack_marker.into());
         out.i8(self.epochs.len() as i8);
         for (epoch, start) in &self.epochs {
             out.i32(epoch.0);
@@ -96,11 +107,12 @@ impl LogSummary {
         let read_offset = |input: &mut Decoder<'_>| input.i64().ok().filter(|offset| *offset >= 0).map(Offset);
         let end = read_offset(input)?;
         let intact_end = read_offset(input)?;
+        let may_lack_marker = input.i8().ok()? != 0;
         let mut epochs = Vec::new();
         for _ in 0..input.i8().ok()? {
             epochs.push((LeaderEpoch(input.i32().ok()?), read_offset(input)?));
         }
-        Some(Self::new(end, intact_end, epochs.into_iter()))
+        Some(Self::new(end, intact_end, epochs.into_iter()).with_marker_in_doubt(may_lack_marker))
     }
 }
 
@@ -144,7 +156,9 @@ impl<'a> LogRanking<'a> {
             .preference()
             .filter_map(|replica| Some((replica, log_of(replica)?)));
         let best = logs.reduce(|best, (replica, log)| {
-            let is_better = log.is_more_complete_than(best.1) && last_leader.is_none_or(|last| log.contains(last));
+            let is_better = !log.may_lack_marker
+                && log.is_more_complete_than(best.1)
+                && last_leader.is_none_or(|last| log.contains(last));
             if is_better { (replica, log) } else { best }
         });
         best.map(|(replica, _)| replica)

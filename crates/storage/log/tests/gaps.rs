@@ -9,7 +9,7 @@ use klamm_io::sim::{SimClock, SimDisk};
 use klamm_io::{Disk, OpenMode};
 use klamm_log::TruncationReason::LeaderEnd;
 use klamm_log::{LogConfig, LogEnd, LogError, OpenState, PartitionLog, Result};
-use klamm_records::BatchBuilder;
+use klamm_records::{BatchBuilder, BatchSpec};
 use klamm_types::{LeaderEpoch, Offset, Timestamp};
 
 use crate::simulated::{after_crash, after_shutdown, env};
@@ -31,10 +31,18 @@ fn open(disk: &SimDisk, state: OpenState) -> Result<PartitionLog> {
 
 /// Returns a disk with a closed log that has two batches per segment. Each batch is given as (offset, leader epoch).
 fn disk_with(batches: &[(i64, i32)]) -> SimDisk {
+    disk_with_specs(
+        batches
+            .iter()
+            .map(|(offset, epoch)| batches::replicated(Offset(*offset), *epoch)),
+    )
+}
+
+fn disk_with_specs(specs: impl IntoIterator<Item = BatchSpec>) -> SimDisk {
     let disk = SimDisk::new(1);
     let mut log = open(&disk, OpenState::default()).unwrap();
-    for (offset, epoch) in batches {
-        let mut builder = BatchBuilder::new(batches::replicated(Offset(*offset), *epoch));
+    for spec in specs {
+        let mut builder = BatchBuilder::new(spec);
         builder.push(NOW, None, Some(&[7; 400]));
         log.append_as_follower(&builder.build(), LeaderEpoch(i32::MAX)).unwrap();
     }
@@ -69,6 +77,29 @@ fn recovery_never_truncates_at_a_gap() {
             (Offset(21), 3, suspect.map(Offset)),
             "recovery point {recovery_point}, cleaned to {cleaned_to:?}"
         );
+    }
+}
+
+#[test]
+fn only_a_gap_inside_a_transaction_may_lack_a_marker() {
+    for (transaction_start, expected) in [(1, true), (9, false)] {
+        let specs = [0, 1, 9].map(|offset| {
+            let plain = batches::replicated(Offset(offset), 0);
+            let transactional = BatchSpec {
+                base_offset: plain.base_offset,
+                leader_epoch: plain.leader_epoch,
+                ..batches::transactional(7, 0, 0)
+            };
+            if offset == transaction_start {
+                transactional
+            } else {
+                plain
+            }
+        });
+        let mut log = open(&disk_with_specs(specs), unclean(0)).unwrap();
+        assert_eq!(log.may_lack_marker(), expected);
+        log.truncate_to(Offset(2), LeaderEnd(Offset(2))).unwrap();
+        assert!(!log.may_lack_marker());
     }
 }
 

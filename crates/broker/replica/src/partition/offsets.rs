@@ -148,7 +148,8 @@ impl Partition {
             .entries()
             .iter()
             .map(|entry| (entry.epoch, entry.start_offset));
-        Some(LogSummary::new(end, log.status().suspect_offset.unwrap_or(end), epochs))
+        let summary = LogSummary::new(end, log.status().suspect_offset.unwrap_or(end), epochs);
+        Some(summary.with_marker_in_doubt(log.status().may_lack_marker))
     }
 
     /// Returns the log start offset, or `None` while the log is offline.

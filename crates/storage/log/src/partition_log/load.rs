@@ -137,6 +137,7 @@ impl PartitionLog {
             producers: LazyBox::default(),
             unloaded_batches_end: Offset::UNKNOWN,
             suspect_ranges: LazyBox::default(),
+            has_interrupted_transaction: false,
             snapshots: LazyBox::default(),
             cleaned_to: state.cleaned_to,
             compaction_gaps: None,

@@ -114,6 +114,8 @@ pub struct PartitionLog {
     /// The ranges with possible data loss (see [`Self::suspect_range`]), in offset order. Each recovered segment adds at
     /// most two ranges.
     suspect_ranges: LazyBox<Vec<Range<Offset>>>,
+    /// Whether a transaction was open at the start of a suspect range.
+    has_interrupted_transaction: bool,
     snapshots: LazyBox<ProducerSnapshots>,
     deletions: LazyBox<PendingDeletions>,
     flush_state: FlushState,

@@ -67,6 +67,11 @@ impl PartitionLog {
         self.suspect_range().map(|range| range.start)
     }
 
+    /// Returns whether a gap may have had a transaction's marker, so that the producer's next marker would decide it.
+    pub fn may_lack_marker(&self) -> bool {
+        self.has_interrupted_transaction && self.suspect_range().is_some()
+    }
+
     /// Returns the suspect ranges that are gaps between segments.
     pub fn suspect_gaps(&self) -> Vec<Range<Offset>> {
         let ranges = self.suspect_ranges.iter();
@@ -191,6 +196,7 @@ impl LogLoader<'_> {
         // Compaction only reads synced records, so the cleaner's offset also proves durability when the recovery point is
         // unknown.
         if range.start >= durable.max(self.log.cleaned_to.unwrap_or(durable)) {
+            self.log.has_interrupted_transaction |= self.log.producers.first_undecided_offset().is_some();
             self.log
                 .suspect_ranges
                 .push(range.start.max(self.log.log_start_offset)..range.end);
