@@ -1,6 +1,6 @@
 //! Cuts the power of a whole cluster or of one rack, and records which records each replica still has afterwards.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
@@ -31,6 +31,8 @@ pub struct SurvivingLog {
     pub records: BTreeMap<i64, ValueId>,
     /// The offsets that are missing between segments.
     pub gaps: Vec<Range<i64>>,
+    /// Whether a transaction is open at the start of a gap.
+    pub may_lack_marker: bool,
 }
 
 /// Cuts the power of all nodes, or of the rack of `node`. The nodes return in any order, but within [`RECOVERY_TIMEOUT`].
@@ -75,6 +77,7 @@ fn read_replica(disk: &SimDisk, log_dirs: &[String], name: &TopicPartition, topi
 fn read_log(disk: &SimDisk, dir: &Path) -> SurvivingLog {
     let mut log = SurvivingLog::default();
     let mut end = None;
+    let mut open_transactions = BTreeSet::new();
     for segment in server::segments(disk, dir) {
         let base_offset = holes::base_offset(&segment);
         let end = end.get_or_insert(base_offset);
@@ -86,6 +89,7 @@ fn read_log(disk: &SimDisk, dir: &Path) -> SurvivingLog {
                 base_offset..i64::MAX
             });
             *end = base_offset;
+            log.may_lack_marker |= !open_transactions.is_empty();
         }
         let bytes = disk.read(&segment).unwrap_or_default();
         let mut valid_bytes = 0;
@@ -103,6 +107,12 @@ fn read_log(disk: &SimDisk, dir: &Path) -> SurvivingLog {
                         .and_then(value::decode)
                         .map(|value| (record.offset.0, value)),
                 );
+            }
+            let header = batch.header();
+            if header.is_control() {
+                open_transactions.remove(&header.producer_id());
+            } else if header.is_transactional() {
+                open_transactions.insert(header.producer_id());
             }
             *end = batch.next_offset().0;
             valid_bytes += batch.size_bytes();

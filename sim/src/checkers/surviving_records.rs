@@ -2,6 +2,7 @@
 //!
 //! The first read of the whole log after the cut must have each such record. The rule does not apply with unclean elections, which
 //! wait for no stopped broker. It exempts the offsets in a leader's gaps, whose records may only be set aside.
+//! It also exempts a log with a gap inside a transaction, which an election never prefers.
 
 use super::partition_history::{Fact, PartitionHistory};
 use crate::durability::{Acks, StopKind};
@@ -70,7 +71,7 @@ fn compare(history: &PartitionHistory<'_>, cut: &PowerCut) -> Option<Result<u64,
     let mut rescued = 0;
     for Fact { offset, value, .. } in history.facts.iter().filter(is_expected) {
         let has_record = |log: &SurvivingLog| log.records.get(offset) == Some(value);
-        let Some((node, _)) = logs.iter().find(|(_, log)| has_record(log)) else {
+        let Some((node, _)) = logs.iter().find(|(_, log)| !log.may_lack_marker && has_record(log)) else {
             continue;
         };
         if records.binary_search(&(*offset, *value)).is_err() {
