@@ -6,7 +6,9 @@ use klamm_builders::requests;
 use klamm_client::Target;
 use klamm_io::sim::{self, Simulation};
 use klamm_io::{Disk, OpenMode};
+use klamm_protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use klamm_records::Batches;
+use klamm_types::TopicPartition;
 
 use crate::simulated_node::run_tool;
 use crate::tiered_storage::simulated_cluster::{Cluster, Records, sleep_seconds, until};
@@ -450,5 +452,55 @@ fn the_cluster_is_unhealthy_until_a_gap_is_copied() {
         restart_with_set_aside_space(&mut cluster).await;
         let status = output(&cluster, "status", "").await;
         assert!(!status.contains("has not yet copied"), "{status}");
+    });
+}
+
+async fn start_reassignment(cluster: &Cluster, replicas: &[i32]) {
+    let targets = [(TopicPartition::new("t", 0), Some(replicas.to_vec()))].into();
+    assert!(
+        cluster
+            .admin
+            .alter_reassignments(&targets, true)
+            .await
+            .unwrap()
+            .is_empty()
+    );
+    sleep_seconds(10).await;
+}
+
+async fn is_reassigning(cluster: &Cluster) -> bool {
+    !cluster.admin.reassignments(None).await.unwrap().is_empty()
+}
+
+#[test]
+fn a_reassignment_waits_for_the_copy_of_a_gap() {
+    sim::run(1, |simulation| async move {
+        let (mut cluster, lost) = elect_with_uncopied_gap(&simulation).await;
+        start_reassignment(&cluster, &[1, 3]).await;
+        assert!(is_reassigning(&cluster).await);
+        cluster.kill(0).await;
+        cluster.start_node(0).await.unwrap();
+        sleep_seconds(10).await;
+        assert!(is_reassigning(&cluster).await);
+        restart_with_set_aside_space(&mut cluster).await;
+        until("the reassignment", async || !is_reassigning(&cluster).await).await;
+        assert_eq!(read_files(&cluster, 1, "", ".unconfirmed.log"), lost);
+    });
+}
+
+#[test]
+fn an_unregistered_broker_is_removed_despite_an_uncopied_gap() {
+    sim::run(1, |simulation| async move {
+        let (mut cluster, _) = elect_with_uncopied_gap(&simulation).await;
+        cluster.stop(3).await;
+        start_reassignment(&cluster, &[1, 2]).await;
+        assert!(is_reassigning(&cluster).await);
+        let request = UnregisterBrokerRequest {
+            broker_id: 3,
+            ..Default::default()
+        };
+        let response = cluster.client.send_once(Target::Node(1), &request).await.unwrap();
+        assert_eq!(response.error_code, 0);
+        until("the reassignment", async || !is_reassigning(&cluster).await).await;
     });
 }

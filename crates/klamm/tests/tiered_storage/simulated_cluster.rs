@@ -49,7 +49,7 @@ pub(crate) struct Cluster {
     /// The cgroup's memory limit at the next start of a node.
     pub(super) memory_limit: Option<u64>,
     pub(crate) client: Client,
-    pub(super) admin: Admin,
+    pub(crate) admin: Admin,
     pub(super) bucket: SimBucket,
 }
 

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use klamm_io::{LogRateLimiter, time};
 use klamm_log::TailPart;
+use klamm_metadata::UncopiedGaps;
 use klamm_records::Batches;
 use klamm_types::{NodeId, Offset};
 use parking_lot::Mutex;
@@ -96,12 +97,25 @@ impl GapCopier {
         }
     }
 
+    pub(crate) fn uncopied(&self) -> UncopiedGaps {
+        let logs = self.logs.lock();
+        let partitions = logs.iter().filter_map(|log| log.partition.upgrade());
+        UncopiedGaps::new(partitions.map(|partition| (partition.topic_id(), partition.name().partition)))
+    }
+
+    pub(crate) fn is_copying(&self, partition: &Partition) -> bool {
+        self.logs
+            .lock()
+            .iter()
+            .any(|log| std::ptr::eq(log.partition.as_ptr(), partition))
+    }
+
     /// Describes the uncopied gaps in a clause whose subject is this broker. Returns `None` if there are none.
     pub(crate) fn describe(&self) -> Option<String> {
         let logs = self.logs.lock();
         let first = logs.iter().find_map(|log| log.partition.upgrade())?;
         Some(format!(
-            "has not yet copied the records in the gaps of {} partition(s), such as {}. Do not reassign them, because \
+            "has not yet copied the records in the gaps of {} partition(s), such as {}. Their reassignments wait, because \
              another replica may have the only copy. If this persists with all replicas in sync, see the broker's log",
             logs.len(),
             first.name()

@@ -31,7 +31,7 @@ use crate::directory::Directory;
 use crate::directory_removal::{DeletionReason, StrayReason};
 use crate::failures::FailureHandler;
 use crate::log_directories::LogDirectories;
-use crate::maintenance::{Checkpointer, Cleaner, Flusher, LogDeleter};
+use crate::maintenance::{Checkpointer, Cleaner, Flusher, GapCopier, LogDeleter};
 use crate::metadata_state::MetadataState;
 use crate::move_table::{Move, MoveTable};
 use crate::partition::Partition;
@@ -120,6 +120,7 @@ pub struct DirectoryMoves {
     pub(crate) checkpointer: Arc<Checkpointer>,
     pub(crate) flusher: Arc<Flusher>,
     pub(crate) cleaner: Arc<Cleaner>,
+    pub(crate) gap_copier: Arc<GapCopier>,
     pub(crate) deleter: Arc<LogDeleter>,
     pub(crate) strays: Arc<StrayDirectories>,
     pub(crate) state: MoveState,

@@ -17,6 +17,7 @@ use klamm_client::ClientSecurity;
 use klamm_config::NodeConfig;
 use klamm_io::{Io, NetworkThreads, Tasks, watch};
 use klamm_log::{FileRegion, LogError};
+use klamm_metadata::UncopiedGaps;
 use klamm_types::{BrokerEpoch, NodeId, PartitionId, TopicName, TopicPartition, Uuid};
 use parking_lot::Mutex;
 
@@ -194,6 +195,10 @@ impl ReplicaManager {
         let mut problems = Vec::from_iter(scrubber.gap_copier.describe());
         problems.extend(scrubber.describe_unrestorable());
         problems
+    }
+
+    pub fn uncopied_gaps(&self) -> UncopiedGaps {
+        self.maintenance.scrubber.gap_copier.uncopied()
     }
 
     pub fn isr(&self) -> &IsrTracker {

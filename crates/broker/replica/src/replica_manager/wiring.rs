@@ -210,6 +210,7 @@ impl SharedState {
             cleaner: maintenance.cleaner.clone(),
             deleter: maintenance.deleter.clone(),
             strays: strays.clone(),
+            gap_copier: self.gap_copier.clone(),
             state: MoveState::new(&self.context.config()),
         })
     }
