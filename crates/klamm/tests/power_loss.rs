@@ -359,16 +359,7 @@ fn a_leader_sets_aside_the_records_that_other_replicas_have_in_its_gap() {
     for policy in ["delete", "compact"] {
         sim::run(1, |simulation| async move {
             let properties = format!("log.cleanup.policy={policy}\nlog.cleaner.min.compaction.lag.ms=3600000");
-            let (mut cluster, _) = start(&simulation, &properties, 20).await;
-            let segments = files(&cluster, 1, "t-0", ".log");
-            let lost = cluster.hosts[1].disk.read(&segments[2]).unwrap();
-            restart(&mut cluster, &[0, 2, 3, 1], |cluster| {
-                lose_segment_data(cluster, 1, 12);
-                lose_tail(cluster, 2, "t-0", 19);
-                lose_tail(cluster, 3, "t-0", 10);
-            })
-            .await;
-            sleep_seconds(10).await;
+            let (cluster, lost) = elect_with_gap(&simulation, &properties).await;
             assert_eq!(read_files(&cluster, 1, "", ".unconfirmed.log"), lost, "{policy}");
             let status = output(&cluster, "status", "").await;
             assert!(status.contains("Broker 1 has set aside"), "{status}");
@@ -412,6 +403,11 @@ fn a_dry_run_rejects_an_unknown_partition_and_an_unreachable_leader() {
 async fn elect_with_uncopied_gap(simulation: &Simulation) -> (Cluster, Vec<u8>) {
     let properties =
         "log.cleanup.policy=compact\nlog.cleaner.min.compaction.lag.ms=3600000\nklamm.set.aside.max.bytes=1";
+    elect_with_gap(simulation, properties).await
+}
+
+/// Elects broker 1 with a gap whose records only broker 2 has, and returns the missing batches.
+async fn elect_with_gap(simulation: &Simulation, properties: &str) -> (Cluster, Vec<u8>) {
     let (mut cluster, _) = start(simulation, properties, 20).await;
     let segments = files(&cluster, 1, "t-0", ".log");
     let lost = cluster.hosts[1].disk.read(&segments[2]).unwrap();
