@@ -14,6 +14,7 @@ mod code;
 mod filter;
 mod host;
 mod index;
+mod principal;
 
 pub use acl::Acl;
 pub use acls::Acls;
@@ -22,6 +23,7 @@ pub use code::{Operation, PatternType, PermissionType, ResourceType};
 pub use filter::AclFilter;
 pub use host::{AddressRange, InvalidRange, java_host_address};
 pub use index::Match;
+pub use principal::check_principal;
 
 /// In an ACL, matches every host or every resource of its type.
 pub const WILDCARD: &str = "*";

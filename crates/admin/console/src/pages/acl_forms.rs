@@ -2,7 +2,8 @@
 
 use axum::extract::{Form, Query};
 use klamm_authorizer::{
-    Acl, AddressRange, CLUSTER_NAME, Operation, PatternType, PermissionType, ResourceType, WILDCARD, java_host_address,
+    Acl, AddressRange, CLUSTER_NAME, Operation, PatternType, PermissionType, ResourceType, WILDCARD, check_principal,
+    java_host_address,
 };
 use maud::html;
 
@@ -64,7 +65,7 @@ fn parse_acls(fields: &FieldList) -> Result<Vec<Acl>, Failure> {
     let permission_type =
         PermissionType::from_title(fields.get("permission")).ok_or_else(|| unselected("a permission"))?;
     let principal = fields.get("principal");
-    check_principal(principal)?;
+    check_principal(principal).map_err(Failure::invalid)?;
     let resource_name = parse_resource_name(fields.get("resource"), resource_type, pattern_type)?;
     let host = parse_host(fields.get("host"))?;
     let supported = resource_type.operations();
@@ -96,22 +97,6 @@ fn parse_acls(fields: &FieldList) -> Result<Vec<Acl>, Failure> {
     } else {
         Ok(acls)
     }
-}
-
-fn check_principal(principal: &str) -> Result<(), Failure> {
-    let (kind, name) = principal.split_once(':').unwrap_or_default();
-    // A certificate's name, such as `CN=alice,O=shop`, also contains commas.
-    let is_list = name.contains("User:") || (name.contains(',') && !name.contains('='));
-    let reason = if kind.is_empty() || name.is_empty() {
-        "The principal needs a type and a name, such as User:alice."
-    } else if (kind != "User" && kind.trim().eq_ignore_ascii_case("User")) || name.trim() != name {
-        "A principal must match exactly. Write User: with a capital U and without spaces, such as User:alice."
-    } else if is_list || (name != WILDCARD && name.ends_with('*')) {
-        "Enter one complete principal, or User:* for all users. Lists and prefixes never match."
-    } else {
-        return Ok(());
-    };
-    Err(Failure::invalid(reason))
 }
 
 fn parse_resource_name(name: &str, resource_type: ResourceType, pattern_type: PatternType) -> Result<&str, Failure> {

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use klamm_authorizer::{
-    Acl, AclFilter, CLUSTER_NAME, Operation, PatternType, PermissionType, ResourceType, WILDCARD, java_host_address,
+    Acl, AclFilter, CLUSTER_NAME, Operation, PatternType, PermissionType, ResourceType, WILDCARD, check_principal,
+    java_host_address,
 };
 use klamm_client::Admin;
 use klamm_client::acl_requests::ACLS_PER_REQUEST_MAX;
@@ -157,7 +158,7 @@ impl Selection {
             bail!("Specify a resource and operations, such as --topic orders --allow read,write.");
         }
         let principal = self.principal().unwrap_or_default();
-        check_principal(&principal)?;
+        check_principal(&principal).map_err(Failure::Message)?;
         let host = self.canonical_host()?;
         let mut acls = BTreeSet::new();
         for (resource_type, name, pattern_type) in self.resources() {
@@ -233,25 +234,6 @@ impl Selection {
     }
 }
 
-/// Rejects the mistakes that a broker accepts, although the ACL would then not apply to the intended user.
-fn check_principal(principal: &str) -> Outcome {
-    let (kind, name) = principal.split_once(':').unwrap_or_default();
-    if kind.trim() != kind || name.trim() != name {
-        bail!("{principal:?} must match exactly. Remove the spaces around its type and its name.");
-    }
-    // A certificate's name, such as `CN=alice,O=shop`, also contains commas.
-    if name.contains("User:") || (name.contains(',') && !name.contains('=')) {
-        bail!("{principal:?} is a list, which never matches. Run the command once for each user.");
-    }
-    if kind != "User" && kind.eq_ignore_ascii_case("User") {
-        bail!("The type of a principal is case-sensitive. Write User: or only the name.");
-    }
-    if name.is_empty() || (name != WILDCARD && name.ends_with('*')) {
-        bail!("{principal:?} is not a user. Use a complete name, or '*' for all users.");
-    }
-    Ok(())
-}
-
 fn exact_filter(acl: &Acl) -> AclFilter {
     AclFilter {
         resource_type: acl.resource_type,
@@ -299,23 +281,3 @@ pub(super) const EXAMPLES: &str = "Examples:
   klamm acl explain --principal User:alice --operation Read --topic orders
 
 Kafka's options work too; see klamm acls --help.";
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_principal_is_one_exact_name() {
-        for (principal, is_valid) in [
-            ("User:eve,mallory", false),
-            ("User:CN=eve,User:CN=mallory", false),
-            ("User: eve", false),
-            ("User :eve", false),
-            ("User:CN=Eve Smith,O=shop", true),
-            ("Group:ops", true),
-            ("User:*", true),
-        ] {
-            assert_eq!(check_principal(principal).is_ok(), is_valid, "{principal}");
-        }
-    }
-}
