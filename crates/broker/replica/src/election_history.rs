@@ -4,10 +4,11 @@
 //! are in sync, because a leader can be elected with a gap. A metadata snapshot shows no elections, so each log directory has a file:
 //!
 //! ```text
-//! TOPIC_ID PARTITION FIRST_EPOCH LAST_EPOCH [uncompared]
+//! TOPIC_ID PARTITION FIRST_EPOCH LAST_EPOCH [uncompared] [unclean=EPOCH]
 //! ```
 //! The epochs are proofs, so outdated or unreadable ones only cause more records to be kept. `uncompared` marks a log that no
-//! leader has confirmed since an unclean election.
+//! leader has confirmed since an unclean election. `unclean` is the epoch of the last such election. A leader reports it in its
+//! fetch responses, so that it also reaches the replicas that were away or did not exist at that time.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -16,6 +17,8 @@ use std::time::Duration;
 
 use klamm_io::{TaskKind, is_out_of_descriptors, is_out_of_space};
 use klamm_metadata::{MetadataImage, PartitionRegistration};
+use klamm_protocol::UnknownTaggedFields;
+use klamm_protocol::private_tags::UNCLEAN_EPOCH_TAG;
 use klamm_types::{LeaderEpoch, Offset, PartitionId, Uuid};
 use parking_lot::Mutex;
 
@@ -53,6 +56,8 @@ struct CleanSpan {
     first: LeaderEpoch,
     /// Whether an election is known to have been unclean, and no leader has confirmed the log since.
     is_uncompared: bool,
+    /// The epoch of the last election that is known to have been unclean, or `NONE`.
+    unclean: LeaderEpoch,
 }
 
 type ReplicaKey = (Uuid, PartitionId);
@@ -71,7 +76,8 @@ impl ElectionHistory {
             match context.io.disk.read(&path) {
                 Ok(bytes) => {
                     for (key, span) in String::from_utf8_lossy(&bytes).lines().filter_map(parse_line) {
-                        let newest = span.max(state.span(key));
+                        let mut newest = span.max(state.span(key));
+                        newest.unclean = span.unclean.max(state.span(key).unclean);
                         state.spans.insert(key, newest);
                     }
                 }
@@ -115,14 +121,16 @@ impl ElectionHistory {
         let is_empty = partition.log_end_offset() == Some(Offset::ZERO);
         let is_confirmed = partition.is_confirmed_follower();
         let mut state = self.state.lock();
-        // Past elections matter to an empty log only while it may still copy older records.
-        if is_empty && (registration.isr.contains(&self.context.node_id) || !state.spans.contains_key(&key)) {
-            state.set(key, CleanSpan::INITIAL);
-            return;
-        }
         let mut span = state.span(key);
         span.is_uncompared &= !is_confirmed;
         span = span.extended_to(registration);
+        // Past elections matter to an empty log only while it may still copy older records, but they matter to its late followers.
+        if is_empty && (registration.isr.contains(&self.context.node_id) || !state.spans.contains_key(&key)) {
+            span = CleanSpan {
+                unclean: span.unclean,
+                ..CleanSpan::INITIAL
+            };
+        }
         span.is_uncompared &= !is_empty && registration.leader != self.context.node_id;
         if registration
             .replicas
@@ -131,7 +139,32 @@ impl ElectionHistory {
         {
             // Every future replica starts as a copy of this log.
             span.first = LeaderEpoch::NONE;
+            span.unclean = LeaderEpoch::NONE;
         }
+        state.set(key, span);
+    }
+
+    /// Returns the tagged fields of a fetch response that report an unclean election after the follower's `last_epoch`.
+    pub(crate) fn report(&self, partition: &Partition, last_epoch: LeaderEpoch) -> UnknownTaggedFields {
+        let unclean = self.state.lock().span(key_of(partition)).unclean;
+        let field = (last_epoch < unclean).then(|| (UNCLEAN_EPOCH_TAG, unclean.0.to_be_bytes().to_vec().into()));
+        Vec::from_iter(field)
+    }
+
+    /// Applies the leader's [`Self::report`]. Call it before the follower acts on the rest of that response.
+    pub(crate) fn apply_report(&self, partition: &Partition, fields: &UnknownTaggedFields) {
+        let field = fields.iter().find(|(tag, _)| *tag == UNCLEAN_EPOCH_TAG);
+        let Some(bytes) = field.and_then(|(_, field)| field.first_chunk()) else {
+            return;
+        };
+        let unclean = LeaderEpoch(i32::from_be_bytes(*bytes));
+        let needs_comparison = partition.log_end_offset() != Some(Offset::ZERO) && !partition.is_confirmed_follower();
+        let key = key_of(partition);
+        let mut state = self.state.lock();
+        let mut span = state.span(key);
+        span.is_uncompared |= needs_comparison && unclean > span.unclean;
+        span.unclean = span.unclean.max(unclean);
+        span.first = span.first.max(unclean);
         state.set(key, span);
     }
 
@@ -192,11 +225,7 @@ impl ElectionHistory {
         let Some(spans) = self.state.lock().take_changed() else {
             return;
         };
-        let lines = spans.iter().map(|((topic_id, partition), span)| {
-            let mark = if span.is_uncompared { " uncompared" } else { "" };
-            format!("{topic_id} {} {} {}{mark}\n", partition.0, span.first.0, span.last.0)
-        });
-        let text = Vec::from_iter(lines).concat();
+        let text = String::from_iter(spans.into_iter().map(|(key, span)| format_line(key, span)));
         let mut is_written = false;
         for directory in self.directories.online() {
             is_written |= directory.is_responsive() && self.write_to(directory, &text);
@@ -244,6 +273,7 @@ impl CleanSpan {
         last: LeaderEpoch(0),
         first: LeaderEpoch::NONE,
         is_uncompared: false,
+        unclean: LeaderEpoch::NONE,
     };
 
     /// Returns a span that trusts all past elections, except one that is known to have been unclean.
@@ -258,6 +288,7 @@ impl CleanSpan {
             last: registration.leader_epoch,
             first,
             is_uncompared,
+            unclean: first,
         }
     }
 
@@ -268,10 +299,16 @@ impl CleanSpan {
         } else {
             self.first.max(registration.oldest_known_epoch())
         };
+        let was_unclean = registration.has_unclean_election_after(self.last);
         Self {
             last: registration.leader_epoch,
             first,
-            is_uncompared: self.is_uncompared || registration.has_unclean_election_after(self.last),
+            is_uncompared: self.is_uncompared || was_unclean,
+            unclean: if was_unclean {
+                self.unclean.max(registration.oldest_known_epoch())
+            } else {
+                self.unclean
+            },
         }
     }
 }
@@ -280,19 +317,31 @@ fn key_of(partition: &Partition) -> ReplicaKey {
     (partition.topic_id(), partition.name().partition)
 }
 
+fn format_line((topic_id, partition): ReplicaKey, span: CleanSpan) -> String {
+    let mark = if span.is_uncompared { " uncompared" } else { "" };
+    let unclean = match span.unclean {
+        LeaderEpoch::NONE => String::new(),
+        epoch => format!(" unclean={}", epoch.0),
+    };
+    let (first, last) = (span.first.0, span.last.0);
+    format!("{topic_id} {} {first} {last}{mark}{unclean}\n", partition.0)
+}
+
 fn parse_line(line: &str) -> Option<(ReplicaKey, CleanSpan)> {
     let mut fields = line.split(' ');
     let topic_id: Uuid = fields.next()?.parse().ok()?;
     let partition = PartitionId(fields.next()?.parse().ok()?);
     let first = LeaderEpoch(fields.next()?.parse().ok()?);
     let last = LeaderEpoch(fields.next()?.parse().ok()?);
-    let is_uncompared = fields.next() == Some("uncompared");
+    let is_uncompared = fields.clone().any(|field| field == "uncompared");
+    let unclean = fields.find_map(|field| field.strip_prefix("unclean=")?.parse().ok());
     Some((
         (topic_id, partition),
         CleanSpan {
             last,
             first,
             is_uncompared,
+            unclean: unclean.map_or(LeaderEpoch::NONE, LeaderEpoch),
         },
     ))
 }

@@ -7,8 +7,8 @@ use klamm_client::Target;
 use klamm_io::{Disk, OpenMode, sim};
 
 use super::{
-    elect_without_broker_3, expect_problem, files, lose_segment_data, lose_tail, output, read_files, restart,
-    set_aside_offsets, start,
+    PROPERTIES, elect_without_broker_3, expect_problem, files, lose_segment_data, lose_tail, output, read_files,
+    reassign, restart, set_aside_offsets, start, stray_offsets,
 };
 use crate::tiered_storage::simulated_cluster::{Cluster, sleep_seconds};
 
@@ -47,11 +47,97 @@ fn a_late_replica_sets_aside_the_records_before_the_log_start_offset_of_its_lead
     }
 }
 
+/// Properties with which the controller soon deletes the metadata records that a snapshot covers.
+const SHORT_METADATA_RETENTION: &str =
+    "metadata.log.max.snapshot.interval.ms=10000\nmetadata.log.segment.ms=5000\nmetadata.max.retention.ms=1";
+
+/// Waits until no node can replay the elections so far.
+async fn expire_metadata(cluster: &Cluster) {
+    let segments = || files(cluster, 0, "__cluster_metadata-0", ".log");
+    let old = segments();
+    for round in 0..15 {
+        let retention_ms = (1_000_000_000 + round).to_string();
+        cluster.alter("t", &[("retention.ms", &retention_ms)]).await;
+        sleep_seconds(11).await;
+    }
+    assert!(segments().iter().all(|segment| !old.contains(segment)));
+}
+
+#[test]
+fn a_late_replica_that_loads_a_snapshot_learns_of_the_election_from_its_leader() {
+    for log_start in [30, 40, 45] {
+        sim::run(1, |simulation| async move {
+            let (mut cluster, _) = elect_without_broker_3(&simulation, SHORT_METADATA_RETENTION).await;
+            cluster.produce("t", 30).await;
+            delete_records(&cluster, 2, log_start).await;
+            expire_metadata(&cluster).await;
+            for broker in [1, 2] {
+                cluster.stop(broker).await;
+                cluster.start_node(broker).await.unwrap();
+                sleep_seconds(5).await;
+            }
+            cluster.start_node(3).await.unwrap();
+            sleep_seconds(10).await;
+            let offsets = BTreeSet::from_iter(set_aside_offsets(&cluster, ".unconfirmed.log"));
+            assert_eq!(offsets, BTreeSet::from_iter(0..40), "{log_start}");
+        });
+    }
+}
+
+#[test]
+fn a_late_replica_waits_for_space_even_if_it_ends_where_the_empty_log_of_its_leader_does() {
+    sim::run(1, |simulation| async move {
+        let (mut cluster, _) = elect_without_broker_3(&simulation, "klamm.set.aside.max.bytes=1").await;
+        let log = read_files(&cluster, 3, "t-0", ".log");
+        cluster.produce("t", 20).await;
+        delete_records(&cluster, 2, 40).await;
+        cluster.start_node(3).await.unwrap();
+        sleep_seconds(10).await;
+        expect_problem(&cluster, "Broker 3 cannot set aside the records of t-0 from offset 0").await;
+        // The replica leaves the ISR when it falls behind.
+        cluster.produce("t", 1).await;
+        assert_eq!(read_files(&cluster, 3, "t-0", ".log"), log);
+    });
+}
+
+#[test]
+fn a_replica_that_was_added_after_the_election_keeps_the_records_of_a_gap_when_it_is_reassigned() {
+    sim::run(1, |simulation| async move {
+        let properties = format!(
+            "{PROPERTIES}{SHORT_METADATA_RETENTION}\nlog.cleanup.policy=compact\n\
+             log.cleaner.min.compaction.lag.ms=3600000\nklamm.set.aside.max.bytes=1"
+        );
+        let mut cluster = Cluster::start(&simulation, 3, &properties).await;
+        cluster.create("t", &[1, 2], &[]).await;
+        cluster.produce("t", 20).await;
+        restart(&mut cluster, &[0, 2, 1], |cluster| {
+            lose_segment_data(cluster, 1, 12);
+            lose_tail(cluster, 2, "t-0", 19);
+        })
+        .await;
+        sleep_seconds(10).await;
+        expire_metadata(&cluster).await;
+        cluster.start_node(3).await.unwrap();
+        // Broker 3 copies the log of broker 2, which has no gap.
+        cluster.stop(1).await;
+        reassign(&cluster, Some(vec![2, 3, 1])).await;
+        cluster.start_node(1).await.unwrap();
+        sleep_seconds(10).await;
+        reassign(&cluster, Some(vec![1, 2])).await;
+        assert_eq!(stray_offsets(&cluster, 3), Vec::from_iter(0..20));
+    });
+}
+
 #[test]
 fn a_replica_that_has_missed_only_clean_elections_sets_nothing_aside() {
-    for (log_start, follows_power_loss) in [(20, false), (25, false), (20, true), (25, true)] {
+    for (log_start, follows_power_loss, loads_snapshot) in [
+        (20, false, false),
+        (25, false, true),
+        (20, true, true),
+        (25, true, false),
+    ] {
         sim::run(1, |simulation| async move {
-            let (mut cluster, _) = start(&simulation, "", 20).await;
+            let (mut cluster, _) = start(&simulation, SHORT_METADATA_RETENTION, 20).await;
             if follows_power_loss {
                 restart(&mut cluster, &[0, 2, 3, 1], |cluster| lose_tail(cluster, 1, "t-0", 10)).await;
                 sleep_seconds(25).await;
@@ -60,6 +146,9 @@ fn a_replica_that_has_missed_only_clean_elections_sets_nothing_aside() {
             sleep_seconds(5).await;
             cluster.produce("t", 10).await;
             delete_records(&cluster, 2, log_start).await;
+            if loads_snapshot {
+                expire_metadata(&cluster).await;
+            }
             cluster.start_node(1).await.unwrap();
             sleep_seconds(10).await;
             let status = output(&cluster, "status", "").await;

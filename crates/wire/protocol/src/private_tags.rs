@@ -44,6 +44,10 @@ private_tags! {
         STORAGE_NOTES_TAG = 0x4b63;
         STORAGE_PROBLEMS_TAG = 0x4b64;
     }
+    Fetch {
+        /// A field of a partition in the response to a follower: the leader epoch of the last unclean election, as an INT32.
+        UNCLEAN_EPOCH_TAG = 0x4b65;
+    }
     ListOffsets {
         /// An empty field of a requested partition. The partition's response then has a summary of the replica's log.
         LOG_SUMMARY_TAG = 0x4b62;

@@ -41,6 +41,8 @@ impl LogUpdater<'_> {
         if PendingTruncation::exists_for(partition) {
             return Outcome::Pause;
         }
+        let elections = &self.fetchers.set_aside.elections;
+        elections.apply_report(partition, &data.unknown_tagged_fields);
         match ErrorCode(data.error_code) {
             ErrorCode::NONE => {}
             ErrorCode::OFFSET_OUT_OF_RANGE => return self.reset(partition, position).await,
@@ -70,12 +72,9 @@ impl LogUpdater<'_> {
         let shared_end = fetched
             .diverging
             .map_or(position.offset, |leader| leader.end_offset.min(position.offset));
-        if position.log_start < shared_end && shared_end <= fetched.log_start {
-            // A fetch that has reached the high watermark adds the replica to the ISR, where it must not wait.
-            let may_wait = fetched.diverging.is_some() || position.offset < fetched.high_watermark;
-            if !self.copy_uncompared_log(partition, position, may_wait).await {
-                return Outcome::Pause;
-            }
+        let shares_no_record = position.log_start < shared_end && shared_end <= fetched.log_start;
+        if shares_no_record && !self.copy_uncompared_log(partition, position).await {
+            return Outcome::Pause;
         }
         self.fetchers
             .count_fetched(partition, self.id.kind, fetched.records.len() as u64);
@@ -131,7 +130,7 @@ impl LogUpdater<'_> {
             // The leader's log has grown in the meantime.
             return Outcome::Pause;
         }
-        if !self.copy_uncompared_log(partition, position, true).await {
+        if !self.copy_uncompared_log(partition, position).await {
             return Outcome::Pause;
         }
         tracing::warn!(
@@ -146,12 +145,12 @@ impl LogUpdater<'_> {
 
     /// Prepares the removal of a log that shares no offset with the leader's, which therefore has no epochs to compare.
     /// Returns whether the log may be removed.
-    async fn copy_uncompared_log(&self, partition: &Arc<Partition>, position: FetchPosition, may_wait: bool) -> bool {
+    async fn copy_uncompared_log(&self, partition: &Arc<Partition>, position: FetchPosition) -> bool {
         let set_aside = self.fetchers.set_aside.clone();
         if !set_aside.is_uncompared(partition, position) {
             return true;
         }
-        let copy = move |partition: &Partition| set_aside.copy_uncompared_log(partition, may_wait).map(|()| false);
+        let copy = move |partition: &Partition| set_aside.copy_uncompared_log(partition).map(|()| false);
         matches!(self.on_disk(partition, copy).await, Outcome::Done)
     }
 

@@ -18,6 +18,7 @@ use klamm_client::ClientSecurity;
 use klamm_config::NodeConfig;
 use klamm_io::{Io, NetworkThreads, Tasks, watch};
 use klamm_log::{FileRegion, LogError};
+use klamm_protocol::UnknownTaggedFields;
 use klamm_types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionId, TopicName, TopicPartition, Uuid};
 use parking_lot::Mutex;
 
@@ -198,6 +199,11 @@ impl ReplicaManager {
         problems.extend(scrubber.describe_unrestorable());
         problems.extend(self.fetchers.set_aside.describe_blocked());
         problems
+    }
+
+    /// Returns the tagged fields that report an unclean election to a follower whose last record has `last_epoch`.
+    pub fn election_report(&self, partition: &Partition, last_epoch: LeaderEpoch) -> UnknownTaggedFields {
+        self.elections.report(partition, last_epoch)
     }
 
     /// Returns whether another replica may have the only copy of the records in a gap of this log.

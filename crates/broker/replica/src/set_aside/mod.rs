@@ -39,7 +39,7 @@ pub(crate) struct SetAsideRecords {
     context: Arc<BrokerContext>,
     directories: Arc<LogDirectories>,
     metadata: Arc<MetadataState>,
-    elections: Arc<ElectionHistory>,
+    pub(crate) elections: Arc<ElectionHistory>,
     /// The followers that wait for space, each with the time of its last attempt and the description of its problem.
     blocked: Mutex<BTreeMap<TopicPartition, (Monotonic, String)>>,
     pub(crate) files: SetAsideFiles,
@@ -107,23 +107,16 @@ impl SetAsideRecords {
         self.elections.is_uncompared(partition, position.last_epoch) && self.files.bytes_max() > 0
     }
 
-    /// Copies the whole log of such a follower. With `may_wait`, fails with `DiskFull` while it does not fit.
-    pub(crate) fn copy_uncompared_log(&self, partition: &Partition, may_wait: bool) -> Result<(), PartitionError> {
+    /// Copies the whole log of such a follower. Fails with `DiskFull` while it does not fit.
+    pub(crate) fn copy_uncompared_log(&self, partition: &Partition) -> Result<(), PartitionError> {
         let start = partition
             .inspect(LogSnapshot::log_start_offset)
             .ok_or(PartitionError::Offline)?;
-        // After a restart, the metadata may no longer show the election.
-        self.elections.write();
         if !self.copy_tail(partition, start, SetAsideKind::Unconfirmed)? {
-            if may_wait {
-                self.report_blocked(partition, start, SetAsideKind::Unconfirmed)?;
-                return Err(PartitionError::DiskFull);
-            }
-            tracing::warn!(
-                "discarding the records of {} before its leader's log start offset; check the free disk space and \
-                 klamm.set.aside.max.bytes",
-                partition.name()
-            );
+            // The remedy is a restart, after which the metadata may no longer show the election.
+            self.elections.write();
+            self.report_blocked(partition, start, SetAsideKind::Unconfirmed)?;
+            return Err(PartitionError::DiskFull);
         }
         self.elections.clear_uncompared(partition);
         self.blocked.lock().remove(partition.name());

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_log::{FileRegion, LogError};
+use klamm_protocol::UnknownTaggedFields;
 use klamm_protocol::messages::create_topics_request::CreatableTopic;
 use klamm_replica::{FetchClock, FetchDecision, Partition, PartitionError, ReadRequest, ReplicaFetch};
-use klamm_types::{BrokerEpoch, ErrorCode, NodeId, Offset, PartitionId, Uuid};
+use klamm_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset, PartitionId, Uuid};
 
 use super::Session;
 use super::resources::Resources;
@@ -105,6 +106,11 @@ impl<'a> Session<'a> {
                 .isr()
                 .record_klamm_follower(replica, epoch, max_wait, clock);
         }
+    }
+
+    /// Returns the tagged fields that report an unclean election to a follower whose last record has `last_epoch`.
+    pub(crate) fn election_report(&self, partition: &Partition, last_epoch: LeaderEpoch) -> UnknownTaggedFields {
+        self.resources().replicas.election_report(partition, last_epoch)
     }
 
     /// Counts bytes of a partition sent to a consumer or a follower.

@@ -6,9 +6,9 @@ use klamm_log::FileRegion;
 use klamm_protocol::messages::fetch_response::{
     AbortedTransaction, EpochEndOffset, FetchResponse, FetchableTopicResponse, NodeEndpoint, PartitionData,
 };
-use klamm_protocol::{EncodeError, Records};
+use klamm_protocol::{EncodeError, Records, UnknownTaggedFields};
 use klamm_replica::{Partition, Read};
-use klamm_types::{ErrorCode, PartitionId, Uuid};
+use klamm_types::{ErrorCode, LeaderEpoch, PartitionId, Uuid};
 
 use crate::authorization::Operation;
 use crate::broker::Broker;
@@ -143,7 +143,9 @@ pub(super) fn respond(
         }
         let topic = one.request.topic.clone();
         let partition = one.request.partition;
-        let data = partition_data(session, one, &mut slots, &mut response.node_endpoints);
+        let report = (is_follower && call.version >= FIRST_FLEXIBLE_VERSION).then(|| election_report(session, &one));
+        let mut data = partition_data(session, one, &mut slots, &mut response.node_endpoints);
+        data.unknown_tagged_fields.extend(report.into_iter().flatten());
         debug_assert_eq!(data.partition_index, partition.0);
         push(&mut response, topic, data);
     }
@@ -153,6 +155,18 @@ pub(super) fn respond(
         out.exempt_from_request_quota();
     }
     Ok(())
+}
+
+/// Returns the tagged fields that report an unclean election that the follower may have missed.
+fn election_report(session: &Session<'_>, fetched: &PartitionResult) -> UnknownTaggedFields {
+    let request = &fetched.request;
+    match &fetched.partition {
+        // The history has a lock, which a follower with a record of the current epoch does not need.
+        Some(partition) if request.last_fetched_epoch < request.current_leader_epoch => {
+            session.election_report(partition, LeaderEpoch(request.last_fetched_epoch))
+        }
+        _ => UnknownTaggedFields::new(),
+    }
 }
 
 /// Opens or updates the fetch session, and removes the results that the client already has.
@@ -314,4 +328,5 @@ fn add_current_leader(
     report_leader!(leader, data, endpoints, NodeEndpoint);
 }
 
+const FIRST_FLEXIBLE_VERSION: i16 = 12;
 const FIRST_VERSION_WITH_LEADERS: i16 = 16;
