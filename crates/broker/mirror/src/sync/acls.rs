@@ -73,8 +73,9 @@ impl AclScope<'_> {
         }
         for acl in created.difference(source) {
             let is_for_one_topic = acl.resource_type == ResourceType::TOPIC && prefix_of(acl).is_none();
-            if !self.moved_topics.is_empty() && local.contains(acl) && !(is_for_one_topic && self.selects(acl)?) {
-                plan.withheld.push(acl.clone());
+            if !self.moved_topics.is_empty() && !(is_for_one_topic && self.selects(acl)?) {
+                // A missing ACL is not deleted either, because a promotion records a grant before it restores it.
+                plan.withheld.extend(local.get(acl).cloned());
             } else if is_allow(acl) {
                 plan.deleted_allows.push(acl.clone());
             } else {
@@ -192,6 +193,7 @@ mod tests {
             ("+* -other", "+*", "+*", false, "-other", ""),
             ("", "+orders +own -or~", "+orders -or~", false, "", "+orders -or~"),
             ("", "+orders +promoted +*", "+orders +promoted +*", true, "", "+orders"),
+            ("", "", "+orders +promoted", true, "", "+orders"),
         ] {
             let mut history = History::default();
             acls(created)
