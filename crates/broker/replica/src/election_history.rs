@@ -7,8 +7,8 @@
 //! TOPIC_ID PARTITION FIRST_EPOCH LAST_EPOCH [uncompared] [unclean=EPOCH]
 //! ```
 //! The epochs are proofs, so outdated or unreadable ones only cause more records to be kept. `uncompared` marks a log that no
-//! leader has confirmed since an unclean election. `unclean` is the epoch of the last such election. A leader reports it in its
-//! fetch responses, so that it also reaches the replicas that were away or did not exist at that time.
+//! leader has confirmed since an unclean election. `unclean` is the epoch of the last such election. A leader reports it at the
+//! start of each fetch session, so it also reaches the replicas that were away, did not exist yet, or crashed before they stored it.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -27,7 +27,7 @@ use crate::directory::Directory;
 use crate::failures::FailureHandler;
 use crate::log_directories::LogDirectories;
 use crate::maintenance::{Schedule, Scheduler};
-use crate::partition::Partition;
+use crate::partition::{FetchPosition, Partition};
 
 #[derive(Debug)]
 pub(crate) struct ElectionHistory {
@@ -110,8 +110,10 @@ impl ElectionHistory {
     /// Starts the history of a log that has just been opened, if the log is new or was taken over.
     pub(crate) fn add(&self, partition: &Partition, registration: &PartitionRegistration) {
         if self.is_first_start || partition.log_end_offset() == Some(Offset::ZERO) {
-            let span = CleanSpan::starting_at(registration);
-            self.state.lock().set(key_of(partition), span);
+            let mut span = CleanSpan::starting_at(registration);
+            let mut state = self.state.lock();
+            span.unclean = span.unclean.max(state.span(key_of(partition)).unclean);
+            state.set(key_of(partition), span);
         }
     }
 
@@ -119,11 +121,8 @@ impl ElectionHistory {
     pub(crate) fn update(&self, partition: &Partition, registration: &PartitionRegistration) {
         let key = key_of(partition);
         let is_empty = partition.log_end_offset() == Some(Offset::ZERO);
-        let is_confirmed = partition.is_confirmed_follower();
         let mut state = self.state.lock();
-        let mut span = state.span(key);
-        span.is_uncompared &= !is_confirmed;
-        span = span.extended_to(registration);
+        let mut span = state.span(key).extended_to(registration);
         // Past elections matter to an empty log only while it may still copy older records, but they matter to its late followers.
         if is_empty && (registration.isr.contains(&self.context.node_id) || !state.spans.contains_key(&key)) {
             span = CleanSpan {
@@ -137,17 +136,17 @@ impl ElectionHistory {
             .iter()
             .all(|replica| *replica == self.context.node_id)
         {
-            // Every future replica starts as a copy of this log.
+            // Every new replica starts as a copy of this log. `unclean` stays for a stopped broker that is assigned again.
             span.first = LeaderEpoch::NONE;
-            span.unclean = LeaderEpoch::NONE;
         }
         state.set(key, span);
     }
 
-    /// Returns the tagged fields of a fetch response that report an unclean election after the follower's `last_epoch`.
-    pub(crate) fn report(&self, partition: &Partition, last_epoch: LeaderEpoch) -> UnknownTaggedFields {
+    /// Returns the tagged fields of a fetch response that report the last unclean election to a follower.
+    pub(crate) fn report(&self, partition: &Partition) -> UnknownTaggedFields {
         let unclean = self.state.lock().span(key_of(partition)).unclean;
-        let field = (last_epoch < unclean).then(|| (UNCLEAN_EPOCH_TAG, unclean.0.to_be_bytes().to_vec().into()));
+        let field =
+            (unclean != LeaderEpoch::NONE).then(|| (UNCLEAN_EPOCH_TAG, unclean.0.to_be_bytes().to_vec().into()));
         Vec::from_iter(field)
     }
 
@@ -158,11 +157,10 @@ impl ElectionHistory {
             return;
         };
         let unclean = LeaderEpoch(i32::from_be_bytes(*bytes));
-        let needs_comparison = partition.log_end_offset() != Some(Offset::ZERO) && !partition.is_confirmed_follower();
         let key = key_of(partition);
         let mut state = self.state.lock();
         let mut span = state.span(key);
-        span.is_uncompared |= needs_comparison && unclean > span.unclean;
+        span.is_uncompared |= unclean > span.unclean;
         span.unclean = span.unclean.max(unclean);
         span.first = span.first.max(unclean);
         state.set(key, span);
@@ -174,18 +172,22 @@ impl ElectionHistory {
         self.state.lock().span(key).first
     }
 
-    /// Returns whether an unclean election has followed `last_epoch`, and no leader has confirmed the log since.
-    pub(crate) fn is_uncompared(&self, partition: &Partition, last_epoch: LeaderEpoch) -> bool {
+    /// Returns whether an unclean election has followed the follower's last record, and no leader has confirmed the log since.
+    pub(crate) fn is_uncompared(&self, partition: &Partition, position: FetchPosition) -> bool {
         let span = self.state.lock().span(key_of(partition));
-        span.is_uncompared && last_epoch < span.first && !partition.is_confirmed_follower()
+        span.is_uncompared && position.last_epoch < span.unclean
     }
 
-    /// Records that the log needs no comparison, because it was set aside.
-    pub(crate) fn clear_uncompared(&self, partition: &Partition) {
+    /// Records that the leader has confirmed the log at `position`, or that the log was set aside.
+    pub(crate) fn clear_uncompared(&self, partition: &Partition, position: FetchPosition) {
+        if position.last_epoch >= position.leader_epoch {
+            // The mark has no effect on such a log, so steady replication takes no lock.
+            return;
+        }
         let key = key_of(partition);
         let mut state = self.state.lock();
         let mut span = state.span(key);
-        span.is_uncompared = false;
+        span.is_uncompared &= span.unclean > position.leader_epoch;
         state.set(key, span);
     }
 
@@ -341,7 +343,7 @@ fn parse_line(line: &str) -> Option<(ReplicaKey, CleanSpan)> {
             last,
             first,
             is_uncompared,
-            unclean: unclean.map_or(LeaderEpoch::NONE, LeaderEpoch),
+            unclean: unclean.map_or(if is_uncompared { first } else { LeaderEpoch::NONE }, LeaderEpoch),
         },
     ))
 }

@@ -1,6 +1,7 @@
 //! Tests that a replica sets aside the records that it removes without a comparison with its leader's log.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use klamm_builders::requests;
 use klamm_client::Target;
@@ -10,7 +11,7 @@ use super::{
     PROPERTIES, elect_without_broker_3, expect_problem, files, lose_segment_data, lose_tail, output, read_files,
     reassign, restart, set_aside_offsets, start, stray_offsets,
 };
-use crate::tiered_storage::simulated_cluster::{Cluster, sleep_seconds};
+use crate::tiered_storage::simulated_cluster::{Cluster, TIERED, sleep_seconds, until};
 
 async fn delete_records(cluster: &Cluster, leader: i32, offset: i64) {
     let request = requests::delete_records("t", 0, offset, 10_000);
@@ -94,10 +95,142 @@ fn a_late_replica_waits_for_space_even_if_it_ends_where_the_empty_log_of_its_lea
         cluster.start_node(3).await.unwrap();
         sleep_seconds(10).await;
         expect_problem(&cluster, "Broker 3 cannot set aside the records of t-0 from offset 0").await;
-        // The replica leaves the ISR when it falls behind.
-        cluster.produce("t", 1).await;
         assert_eq!(read_files(&cluster, 3, "t-0", ".log"), log);
+        let topic = output(&cluster, "topics", "--describe --under-replicated-partitions").await;
+        assert!(topic.contains("Topic: t\t"), "{topic}");
+        cluster.stop(3).await;
+        cluster.extra += "\nklamm.set.aside.max.bytes=100000";
+        cluster.start_node(3).await.unwrap();
+        sleep_seconds(10).await;
+        assert_eq!(set_aside_offsets(&cluster, ".unconfirmed.log"), Vec::from_iter(0..40));
+        expect_full_isr(&cluster).await;
     });
+}
+
+#[test]
+fn a_late_replica_sets_aside_its_log_before_it_restarts_after_the_remote_segments() {
+    sim::run(1, |simulation| async move {
+        let (mut cluster, _) = elect_without_broker_3(&simulation, "").await;
+        cluster.produce("t", 40).await;
+        delete_records(&cluster, 2, 40).await;
+        cluster.alter("t", &TIERED).await;
+        until("local retention", async || files(&cluster, 2, "t-0", ".log").len() == 1).await;
+        cluster.start_node(3).await.unwrap();
+        sleep_seconds(10).await;
+        assert_eq!(set_aside_offsets(&cluster, ".unconfirmed.log"), Vec::from_iter(0..40));
+    });
+}
+
+#[test]
+fn a_sole_replica_reports_an_earlier_election_to_a_late_replica_that_is_assigned_again() {
+    sim::run(1, |simulation| async move {
+        let (mut cluster, _) = elect_without_broker_3(&simulation, SHORT_METADATA_RETENTION).await;
+        cluster.produce("t", 30).await;
+        delete_records(&cluster, 2, 45).await;
+        reassign(&cluster, Some(vec![2])).await;
+        expire_metadata(&cluster).await;
+        reassign(&cluster, Some(vec![2, 3])).await;
+        cluster.start_node(3).await.unwrap();
+        sleep_seconds(10).await;
+        assert_eq!(set_aside_offsets(&cluster, ".unconfirmed.log"), Vec::from_iter(0..40));
+    });
+}
+
+async fn expect_full_isr(cluster: &Cluster) {
+    let topics = output(cluster, "topics", "--describe --under-replicated-partitions").await;
+    assert_eq!(topics, "");
+}
+
+#[test]
+fn empty_replicas_remember_an_unclean_election_when_they_restart() {
+    sim::run(1, |simulation| async move {
+        let properties = format!("klamm.unclean.recovery.timeout.ms=5000\n{SHORT_METADATA_RETENTION}");
+        let (mut cluster, _) = start(&simulation, &properties, 40).await;
+        cluster.kill(3).await;
+        sleep_seconds(4).await;
+        restart(&mut cluster, &[0, 2, 1], |cluster| {
+            lose_tail(cluster, 1, "t-0", 0);
+            lose_tail(cluster, 2, "t-0", 0);
+        })
+        .await;
+        sleep_seconds(10).await;
+        expire_metadata(&cluster).await;
+        cluster.stop(1).await;
+        cluster.stop(2).await;
+        cluster.start_node(2).await.unwrap();
+        cluster.start_node(1).await.unwrap();
+        sleep_seconds(10).await;
+        cluster.produce("t", 50).await;
+        delete_records(&cluster, 2, 45).await;
+        cluster.start_node(3).await.unwrap();
+        sleep_seconds(10).await;
+        assert_eq!(set_aside_offsets(&cluster, ".unconfirmed.log"), Vec::from_iter(0..40));
+    });
+}
+
+#[test]
+fn a_follower_that_has_no_record_of_the_election_receives_it_with_its_next_session() {
+    sim::run(1, |simulation| async move {
+        let (mut cluster, _) = elect_without_broker_3(&simulation, SHORT_METADATA_RETENTION).await;
+        cluster.produce("t", 30).await;
+        delete_records(&cluster, 2, 45).await;
+        expire_metadata(&cluster).await;
+        cluster.stop(1).await;
+        let history = Path::new("/data/clean-elections");
+        cluster.hosts[1].disk.remove_file(history).unwrap();
+        cluster.start_node(1).await.unwrap();
+        sleep_seconds(5).await;
+        cluster.stop(2).await;
+        cluster.start_node(3).await.unwrap();
+        sleep_seconds(10).await;
+        assert_eq!(set_aside_offsets(&cluster, ".unconfirmed.log"), Vec::from_iter(0..40));
+    });
+}
+
+#[test]
+fn the_crash_of_a_sole_replica_sets_nothing_aside_after_more_replicas_are_added() {
+    sim::run(1, |simulation| async move {
+        let mut cluster = Cluster::start(&simulation, 3, "").await;
+        cluster.create("t", &[1], &[]).await;
+        cluster.produce("t", 20).await;
+        restart(&mut cluster, &[0, 2, 3, 1], |_| ()).await;
+        sleep_seconds(10).await;
+        reassign(&cluster, Some(vec![1, 2, 3])).await;
+        cluster.stop(1).await;
+        cluster.produce("t", 10).await;
+        delete_records(&cluster, 2, 25).await;
+        cluster.start_node(1).await.unwrap();
+        sleep_seconds(10).await;
+        assert!(files(&cluster, 1, "", ".log").is_empty());
+        expect_full_isr(&cluster).await;
+    });
+}
+
+#[test]
+fn a_confirmed_follower_sets_nothing_aside_after_a_crash_and_a_long_absence() {
+    // The last start offset leaves the leader's log empty at the follower's end offset.
+    for (records_before, records_after, log_start) in [(0, 10, 25), (10, 10, 35), (0, 0, 20)] {
+        sim::run(1, |simulation| async move {
+            let mut cluster = Cluster::start(&simulation, 3, SHORT_METADATA_RETENTION).await;
+            cluster.create("t", &[1, 3], &[]).await;
+            cluster.produce("t", 20).await;
+            restart(&mut cluster, &[0, 2, 3, 1], |_| ()).await;
+            sleep_seconds(15).await;
+            cluster.produce("t", records_before).await;
+            sleep_seconds(15).await;
+            cluster.kill(3).await;
+            sleep_seconds(5).await;
+            cluster.produce("t", records_after).await;
+            delete_records(&cluster, 1, log_start).await;
+            cluster.stop(1).await;
+            cluster.start_node(1).await.unwrap();
+            expire_metadata(&cluster).await;
+            cluster.start_node(3).await.unwrap();
+            sleep_seconds(10).await;
+            assert!(files(&cluster, 3, "", ".log").is_empty(), "{log_start}");
+            expect_full_isr(&cluster).await;
+        });
+    }
 }
 
 #[test]

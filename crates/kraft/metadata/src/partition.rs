@@ -130,7 +130,8 @@ impl PartitionRegistration {
         let is_unknown = was_in_sync && is_recovered && self.leader_recovery_state == state;
         CleanEpochs {
             count: 0,
-            follows_unclean_election: !is_unknown,
+            // Only a replica that was removed earlier can have the records that a sole replica has lost.
+            follows_unclean_election: !is_unknown && self.replicas.len() > 1,
         }
     }
 

@@ -55,17 +55,7 @@ impl LogUpdater<'_> {
                 return Outcome::Pause;
             }
         }
-        let diverging_epoch = &data.diverging_epoch;
-        let fetched = FetchedRecords {
-            position,
-            diverging: (diverging_epoch.epoch >= 0 || diverging_epoch.end_offset >= 0).then_some(EpochEndOffset {
-                epoch: LeaderEpoch(diverging_epoch.epoch),
-                end_offset: Offset(diverging_epoch.end_offset),
-            }),
-            high_watermark: Offset(data.high_watermark),
-            log_start: Offset(data.log_start_offset),
-            records: data.records.as_ref().map_or(&[], Records::bytes),
-        };
+        let fetched = read_fetched(position, data);
         if partition.try_commit_fetched(self.id.leader, &fetched, &*self.fetchers.context.io.clock) {
             return Outcome::Committed;
         }
@@ -80,7 +70,11 @@ impl LogUpdater<'_> {
             .count_fetched(partition, self.id.kind, fetched.records.len() as u64);
         let appended = partition.append_fetched(&fetched, &self.fetchers.context.io.clock);
         match appended.result().await {
-            Ok(FollowerStep::Append | FollowerStep::Retry) => Outcome::Done,
+            Ok(FollowerStep::Append) => {
+                elections.clear_uncompared(partition, position);
+                Outcome::Done
+            }
+            Ok(FollowerStep::Retry) => Outcome::Done,
             Ok(FollowerStep::MarkGap) => {
                 self.on_disk(partition, move |partition| partition.follower_log(position).mark_gap())
                     .await
@@ -96,7 +90,7 @@ impl LogUpdater<'_> {
                     tracing::info!(
                         target: "kafka.server.ReplicaFetcherThread",
                         "Truncating partition {} to {offset} due to leader epoch {} which ends at {}",
-                        partition.name(), diverging_epoch.epoch, diverging_epoch.end_offset
+                        partition.name(), data.diverging_epoch.epoch, data.diverging_epoch.end_offset
                     );
                 }
                 let set_aside = self.fetchers.set_aside.clone();
@@ -150,7 +144,7 @@ impl LogUpdater<'_> {
         if !set_aside.is_uncompared(partition, position) {
             return true;
         }
-        let copy = move |partition: &Partition| set_aside.copy_uncompared_log(partition).map(|()| false);
+        let copy = move |partition: &Partition| set_aside.copy_uncompared_log(partition, position).map(|()| false);
         matches!(self.on_disk(partition, copy).await, Outcome::Done)
     }
 
@@ -174,6 +168,9 @@ impl LogUpdater<'_> {
         else {
             return Outcome::Pause;
         };
+        if position.offset <= state.log_start_offset && !self.copy_uncompared_log(partition, position).await {
+            return Outcome::Pause;
+        }
         let restart = move |partition: &Partition| partition.follower_log(position).restart_after_remote(&state);
         self.on_disk(partition, restart).await
     }
@@ -224,5 +221,19 @@ impl LogUpdater<'_> {
             self.fetchers.failures.log_failed(partition, error);
         }
         Outcome::Pause
+    }
+}
+
+fn read_fetched(position: FetchPosition, data: &PartitionData) -> FetchedRecords<'_> {
+    let diverging_epoch = &data.diverging_epoch;
+    FetchedRecords {
+        position,
+        diverging: (diverging_epoch.epoch >= 0 || diverging_epoch.end_offset >= 0).then_some(EpochEndOffset {
+            epoch: LeaderEpoch(diverging_epoch.epoch),
+            end_offset: Offset(diverging_epoch.end_offset),
+        }),
+        high_watermark: Offset(data.high_watermark),
+        log_start: Offset(data.log_start_offset),
+        records: data.records.as_ref().map_or(&[], Records::bytes),
     }
 }

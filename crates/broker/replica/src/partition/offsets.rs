@@ -49,11 +49,6 @@ impl Partition {
         }
     }
 
-    /// Returns whether the leader has confirmed that this follower's log does not diverge.
-    pub(crate) fn is_confirmed_follower(&self) -> bool {
-        matches!(&self.state.lock().role, Role::Follower(follower) if !follower.awaits_high_watermark())
-    }
-
     pub(crate) fn is_in_sync_follower(&self) -> bool {
         matches!(&self.state.lock().role, Role::Follower(follower) if follower.is_in_isr())
     }

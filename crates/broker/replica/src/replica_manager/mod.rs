@@ -201,9 +201,9 @@ impl ReplicaManager {
         problems
     }
 
-    /// Returns the tagged fields that report an unclean election to a follower whose last record has `last_epoch`.
-    pub fn election_report(&self, partition: &Partition, last_epoch: LeaderEpoch) -> UnknownTaggedFields {
-        self.elections.report(partition, last_epoch)
+    /// Returns the tagged fields that report the last unclean election to a follower.
+    pub fn election_report(&self, partition: &Partition) -> UnknownTaggedFields {
+        self.elections.report(partition)
     }
 
     /// Returns whether another replica may have the only copy of the records in a gap of this log.

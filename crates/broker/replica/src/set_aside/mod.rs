@@ -104,11 +104,15 @@ impl SetAsideRecords {
 
     /// Returns whether a follower has missed an unclean election, so that any of its records may be the only copy. Does not block.
     pub(crate) fn is_uncompared(&self, partition: &Partition, position: FetchPosition) -> bool {
-        self.elections.is_uncompared(partition, position.last_epoch) && self.files.bytes_max() > 0
+        self.elections.is_uncompared(partition, position) && self.files.bytes_max() > 0
     }
 
     /// Copies the whole log of such a follower. Fails with `DiskFull` while it does not fit.
-    pub(crate) fn copy_uncompared_log(&self, partition: &Partition) -> Result<(), PartitionError> {
+    pub(crate) fn copy_uncompared_log(
+        &self,
+        partition: &Partition,
+        position: FetchPosition,
+    ) -> Result<(), PartitionError> {
         let start = partition
             .inspect(LogSnapshot::log_start_offset)
             .ok_or(PartitionError::Offline)?;
@@ -118,7 +122,7 @@ impl SetAsideRecords {
             self.report_blocked(partition, start, SetAsideKind::Unconfirmed)?;
             return Err(PartitionError::DiskFull);
         }
-        self.elections.clear_uncompared(partition);
+        self.elections.clear_uncompared(partition, position);
         self.blocked.lock().remove(partition.name());
         Ok(())
     }

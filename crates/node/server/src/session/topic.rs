@@ -8,7 +8,7 @@ use klamm_log::{FileRegion, LogError};
 use klamm_protocol::UnknownTaggedFields;
 use klamm_protocol::messages::create_topics_request::CreatableTopic;
 use klamm_replica::{FetchClock, FetchDecision, Partition, PartitionError, ReadRequest, ReplicaFetch};
-use klamm_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset, PartitionId, Uuid};
+use klamm_types::{BrokerEpoch, ErrorCode, NodeId, Offset, PartitionId, Uuid};
 
 use super::Session;
 use super::resources::Resources;
@@ -108,9 +108,9 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Returns the tagged fields that report an unclean election to a follower whose last record has `last_epoch`.
-    pub(crate) fn election_report(&self, partition: &Partition, last_epoch: LeaderEpoch) -> UnknownTaggedFields {
-        self.resources().replicas.election_report(partition, last_epoch)
+    /// Returns the tagged fields that report the last unclean election to a follower.
+    pub(crate) fn election_report(&self, partition: &Partition) -> UnknownTaggedFields {
+        self.resources().replicas.election_report(partition)
     }
 
     /// Counts bytes of a partition sent to a consumer or a follower.

@@ -158,6 +158,7 @@ impl Fetch<Unstarted> {
             partition: None,
             read,
             subscription: None,
+            is_first: true,
         });
     }
 
@@ -353,6 +354,7 @@ impl Fetch {
                     partition: Some(partition),
                     request: visit.request,
                     subscription: visit.subscription.filter(|_| is_idle),
+                    is_first: true,
                 }
             })
             .collect();

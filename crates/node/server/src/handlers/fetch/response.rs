@@ -6,14 +6,14 @@ use klamm_log::FileRegion;
 use klamm_protocol::messages::fetch_response::{
     AbortedTransaction, EpochEndOffset, FetchResponse, FetchableTopicResponse, NodeEndpoint, PartitionData,
 };
-use klamm_protocol::{EncodeError, Records, UnknownTaggedFields};
+use klamm_protocol::{EncodeError, Records};
 use klamm_replica::{Partition, Read};
-use klamm_types::{ErrorCode, LeaderEpoch, PartitionId, Uuid};
+use klamm_types::{ErrorCode, PartitionId, Uuid};
 
 use crate::authorization::Operation;
 use crate::broker::Broker;
 use crate::error_code::Failure;
-use crate::fetch_session::{FetchContext, PartitionRequest, ReportedState, Subscription, TopicRef};
+use crate::fetch_session::{FetchContext, Novelty, PartitionRequest, ReportedState, Subscription, TopicRef};
 use crate::handlers::current_leader::{CurrentLeader, report_leader};
 use crate::request::{RecordsSlot, ReplyTo, ResponseBuffer};
 use crate::session::Session;
@@ -40,6 +40,8 @@ pub(super) struct PartitionResult {
     /// The subscription to the partition's next change. It is present if this result brings the client up to date, so that
     /// the session can treat the partition as idle.
     pub(super) subscription: Option<Subscription>,
+    /// Whether the client has no earlier result from this session, as for [`Novelty::First`].
+    pub(super) is_first: bool,
 }
 
 impl PartitionResult {
@@ -143,7 +145,8 @@ pub(super) fn respond(
         }
         let topic = one.request.topic.clone();
         let partition = one.request.partition;
-        let report = (is_follower && call.version >= FIRST_FLEXIBLE_VERSION).then(|| election_report(session, &one));
+        let needs_report = is_follower && one.is_first && call.version >= FIRST_FLEXIBLE_VERSION;
+        let report = (one.partition.as_deref().filter(|_| needs_report)).map(|local| session.election_report(local));
         let mut data = partition_data(session, one, &mut slots, &mut response.node_endpoints);
         data.unknown_tagged_fields.extend(report.into_iter().flatten());
         debug_assert_eq!(data.partition_index, partition.0);
@@ -155,18 +158,6 @@ pub(super) fn respond(
         out.exempt_from_request_quota();
     }
     Ok(())
-}
-
-/// Returns the tagged fields that report an unclean election that the follower may have missed.
-fn election_report(session: &Session<'_>, fetched: &PartitionResult) -> UnknownTaggedFields {
-    let request = &fetched.request;
-    match &fetched.partition {
-        // The history has a lock, which a follower with a record of the current epoch does not need.
-        Some(partition) if request.last_fetched_epoch < request.current_leader_epoch => {
-            session.election_report(partition, LeaderEpoch(request.last_fetched_epoch))
-        }
-        _ => UnknownTaggedFields::new(),
-    }
 }
 
 /// Opens or updates the fetch session, and removes the results that the client already has.
@@ -196,7 +187,11 @@ fn update_session(
             response.session_id = *id;
             let mut session = session.lock();
             if session.epoch() == *epoch {
-                fetched.retain_mut(|one| session.record_result(&one.request, one.reported(), one.subscription.take()));
+                fetched.retain_mut(|one| {
+                    let novelty = session.record_result(&one.request, one.reported(), one.subscription.take());
+                    one.is_first = novelty == Novelty::First;
+                    novelty != Novelty::Unchanged
+                });
                 session.ready_queue().record_response();
             } else {
                 // A later request of the same session arrived on another connection before this request completed.
