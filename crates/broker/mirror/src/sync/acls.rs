@@ -73,7 +73,8 @@ impl AclScope<'_> {
         }
         for acl in created.difference(source) {
             let is_for_one_topic = acl.resource_type == ResourceType::TOPIC && prefix_of(acl).is_none();
-            if !self.moved_topics.is_empty() && !(is_for_one_topic && self.selects(acl)?) {
+            let may_delete = self.moved_topics.is_empty() || (is_for_one_topic && self.selects(acl)?);
+            if !may_delete {
                 // A missing ACL is not deleted either, because a promotion records a grant before it restores it.
                 plan.withheld.extend(local.get(acl).cloned());
             } else if is_allow(acl) {
