@@ -105,6 +105,11 @@ impl GroupCoordinator {
         workload.is_expensive(&request.call)
     }
 
+    /// Returns whether a group has become a classic group, but gets its protocols and its rebalance only with the next tick.
+    pub fn has_unfinished_downgrade(&self) -> bool {
+        !self.soft.consumer.downgraded.is_empty()
+    }
+
     /// Computes the gauges. The cost is proportional to the number of groups and topics, not members.
     pub fn gauges(&self) -> GroupGauges {
         GroupGauges::count(&self.store, &self.soft.classic, &self.soft.streams, &self.timers)

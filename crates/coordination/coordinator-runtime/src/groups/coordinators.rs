@@ -137,6 +137,10 @@ impl ShardMachine for GroupCoordinator {
         internal_request(GroupCall::Tick)
     }
 
+    fn needs_tick(&self) -> bool {
+        self.has_unfinished_downgrade()
+    }
+
     fn call_response(response: GroupResponse) -> Option<GroupResponse> {
         match response {
             GroupResponse::Parked => None,

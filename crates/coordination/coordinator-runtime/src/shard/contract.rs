@@ -63,6 +63,11 @@ pub trait ShardMachine:
     /// and may split the resulting records across batches.
     fn tick() -> Self::Request;
 
+    /// Returns whether the last call's decision is incomplete without a tick, which the shard then runs before any other call.
+    fn needs_tick(&self) -> bool {
+        false
+    }
+
     /// Extracts the decision's response, or returns `None` if the call is parked.
     fn call_response(response: Self::Response) -> Option<Self::CallResponse>;
 

@@ -185,6 +185,9 @@ impl<M: ShardMachine> PartitionShard<M> {
                 shard.append_batch(now)?;
                 shard.batch.restart_at(shard.batch.next_offset());
             }
+            if shard.machine.needs_tick() && shard.next_deadline().is_some_and(|at| at <= now.wall) {
+                shard.decide(now, M::tick(), None, false)?;
+            }
             Ok(())
         })
     }

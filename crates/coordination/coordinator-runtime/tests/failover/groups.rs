@@ -7,8 +7,8 @@ use klamm_coordinator::{
 };
 use klamm_coordinator_runtime::GroupTask;
 use klamm_io::sim::{self, Simulation};
-use klamm_protocol::messages::ShareGroupHeartbeatRequest;
 use klamm_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use klamm_protocol::messages::{ConsumerGroupHeartbeatRequest, JoinGroupRequest, ShareGroupHeartbeatRequest};
 
 use super::broker::{Broker, DATA_TOPIC_ID, node_config};
 use super::{assert_not_coordinator, assert_timed_out};
@@ -51,6 +51,44 @@ fn share_heartbeat(member_epoch: i32) -> GroupTask {
         ..Default::default()
     };
     task(1, GroupCall::ShareGroupHeartbeat(request.into()))
+}
+
+fn consumer_heartbeat(request: ConsumerGroupHeartbeatRequest) -> GroupTask {
+    task(1, GroupCall::ConsumerGroupHeartbeat(request.into()))
+}
+
+fn classic_join() -> GroupTask {
+    // Version 0 of a subscription to the topic `data`, without user data.
+    let subscription = b"\0\0\0\0\0\x01\0\x04data\xff\xff\xff\xff";
+    let request = JoinGroupRequest {
+        group_id: "g".to_owned(),
+        session_timeout_ms: 30_000,
+        rebalance_timeout_ms: 30_000,
+        protocol_type: "consumer".to_owned(),
+        protocols: vec![requests::group_protocol("range", subscription.to_vec())],
+        ..Default::default()
+    };
+    task(3, GroupCall::JoinGroup(request.into()))
+}
+
+#[test]
+fn no_request_sees_a_downgraded_group_before_its_rebalance_has_started() {
+    sim::run(1, |simulation| async move {
+        let broker = start(&simulation).await;
+        let join = requests::join_consumer_group("g", "m", "data");
+        broker.call(consumer_heartbeat(join)).await.unwrap();
+        broker.call(classic_join()).await.unwrap();
+        let leave = broker.call(consumer_heartbeat(requests::consumer_heartbeat("g", "m", -1)));
+        let list = broker.call(task(5, GroupCall::ListGroups(Box::default())));
+        let (Ok(_), Ok(GroupResponse::ListGroups(listed))) = tokio::join!(leave, list) else {
+            panic!("a request failed");
+        };
+        let group = &listed.groups[0];
+        assert_eq!(
+            (&*group.group_type, &*group.group_state),
+            ("classic", "PreparingRebalance")
+        );
+    });
 }
 
 #[test]
