@@ -3,7 +3,7 @@
 //! A binary needs the glibc that it was linked with, so the build machine's own C compiler cannot be used.
 
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Result, ensure};
@@ -63,9 +63,11 @@ impl Toolchain {
     /// Builds the binary with the profile `dist` and these compiler options besides `RUSTFLAGS`, and returns its path.
     pub(super) fn build(&self, commit: &str, options: &[&str]) -> Result<PathBuf> {
         let mut cargo = self.cargo("build");
-        if !options.is_empty() {
+        let mut all = self.linker_options()?;
+        all.extend(options.iter().map(|option| (*option).to_owned()));
+        if !all.is_empty() {
             let inherited = std::env::var("RUSTFLAGS").unwrap_or_default();
-            let all: Vec<&str> = inherited.split_whitespace().chain(options.iter().copied()).collect();
+            all.splice(..0, inherited.split_whitespace().map(str::to_owned));
             // This separator keeps paths with spaces intact.
             cargo.env("CARGO_ENCODED_RUSTFLAGS", all.join("\x1f"));
         }
@@ -73,6 +75,20 @@ impl Toolchain {
         command::execute(cargo.env("KLAMM_COMMIT", commit))?;
         let directory = target().join(BUILD_DIRECTORY).join(self.architecture.rust_target());
         Ok(directory.join("dist/klamm"))
+    }
+
+    /// Selects the LLD of the Rust toolchain, which merges identical functions. It is the default linker on x86-64, but not
+    /// together with another C compiler.
+    fn linker_options(&self) -> Result<Vec<String>> {
+        let libraries = command::output("rustc", &["--print", "target-libdir"])?;
+        let directory = Path::new(libraries.trim()).with_file_name("bin/gcc-ld");
+        if self.architecture != Architecture::X86_64 || !directory.is_dir() {
+            return Ok(Vec::new());
+        }
+        Ok(vec![
+            format!("-Clink-arg=-B{}", directory.display()),
+            "-Clink-arg=-fuse-ld=lld".to_owned(),
+        ])
     }
 
     /// Runs the tests of the record and log formats under QEMU, because checksums and codecs have code per architecture.

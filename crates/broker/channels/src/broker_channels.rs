@@ -7,12 +7,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::TryFutureExt;
 use futures_util::future::join_all;
 use klamm_client::{
     BrokerSender, ClientError, Connection, ConnectionConfig, GroupPosition, PartitionClient, ReadPosition,
     UnreadByPosition, find_unread,
 };
-use klamm_io::{Io, LogRateLimiter, Monotonic, time};
+use klamm_io::{BoxFuture, Io, LogRateLimiter, Monotonic, time};
 use klamm_protocol::Request;
 use klamm_quorum::{MetadataCache, PublishedImage};
 use klamm_types::{BrokerEpoch, NodeId, PartitionId, TopicPartition};
@@ -166,11 +167,20 @@ impl Shared {
         {
             return Ok(connection.clone());
         }
+        let connection = self.connect(to, &destination).await?;
+        *open = Some((destination, connection.clone()));
+        Ok(connection)
+    }
+
+    fn connect<'a>(
+        &'a self,
+        to: NodeId,
+        destination: &'a Destination,
+    ) -> BoxFuture<'a, Result<Connection, ClientError>> {
         let fenced = wait_until_fenced(self.metadata.clone(), to, destination.epoch);
         let config = self.connection.clone();
-        let connection =
-            Connection::open_until_fenced(&self.io, &destination.host, destination.port, config, fenced).await;
-        let connection = connection.inspect_err(|error| {
+        let opening = Connection::open_until_fenced(&self.io, &destination.host, destination.port, config, fenced);
+        Box::pin(opening.inspect_err(move |error| {
             // Log authentication failures here, because callers retry silently after any failure.
             if error.is_authentication_failure() && self.authentication_warnings.is_due(self.io.clock.monotonic()) {
                 tracing::warn!(
@@ -178,9 +188,7 @@ impl Shared {
                     "the TLS handshake or authentication with another broker failed"
                 );
             }
-        })?;
-        *open = Some((destination, connection.clone()));
-        Ok(connection)
+        }))
     }
 
     /// Returns `None` if the broker is fenced or unknown, or lacks the inter-broker listener.

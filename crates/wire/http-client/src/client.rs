@@ -11,7 +11,7 @@ use hyper::client::conn::http1;
 use hyper::header::{ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, HOST, HeaderValue, USER_AGENT};
 use hyper::{HeaderMap, Method, Request, Response, Uri};
 use hyper_util::rt::TokioIo;
-use klamm_io::{ConnectOptions, Io, Stream, time};
+use klamm_io::{BoxFuture, ConnectOptions, Io, Stream, time};
 use klamm_tls::{ClientTls, SslSettings};
 
 use crate::{Origin, Proxy, USER_AGENT_VALUE};
@@ -90,15 +90,17 @@ impl HttpClient {
         self.send_request(request, body_bytes_max).await
     }
 
-    async fn send_request(
+    fn send_request(
         &self,
         request: Request<Full<Bytes>>,
         body_bytes_max: usize,
-    ) -> Result<Response<Bytes>, String> {
-        let connected = time::timeout(self.connect_timeout, self.connect()).await;
-        let stream = connected.map_err(|_| "the connection timed out".to_owned())??;
-        let response = time::timeout(self.read_timeout, exchange(stream, request, body_bytes_max)).await;
-        response.map_err(|_| "the request timed out".to_owned())?
+    ) -> BoxFuture<'_, Result<Response<Bytes>, String>> {
+        Box::pin(async move {
+            let connected = time::timeout(self.connect_timeout, self.connect()).await;
+            let stream = connected.map_err(|_| "the connection timed out".to_owned())??;
+            let response = time::timeout(self.read_timeout, exchange(stream, request, body_bytes_max)).await;
+            response.map_err(|_| "the request timed out".to_owned())?
+        })
     }
 
     fn origin(&self) -> Origin {

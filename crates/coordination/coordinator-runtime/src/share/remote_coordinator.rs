@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use klamm_channels::BrokerChannels;
 use klamm_client::ClientError;
+use klamm_io::BoxFuture;
 use klamm_protocol::messages::{
     DeleteShareGroupStateRequest, InitializeShareGroupStateRequest, ReadShareGroupStateRequest,
     ReadShareGroupStateSummaryRequest, WriteShareGroupStateRequest, delete_share_group_state_request as delete,
@@ -48,9 +49,17 @@ macro_rules! send_request {
 
 /// Sends calls to a remote broker. All calls must be of the same kind and for the same group. The results are in the order
 /// of the calls.
-pub(super) async fn call_remote(channels: &BrokerChannels, to: NodeId, calls: &[ShareCall]) -> Vec<CallResult> {
+pub(super) fn call_remote<'a>(
+    channels: &'a BrokerChannels,
+    to: NodeId,
+    calls: &'a [ShareCall],
+) -> BoxFuture<'a, Vec<CallResult>> {
+    Box::pin(async move { order_results(calls, send_calls(channels, to, calls).await) })
+}
+
+fn order_results(calls: &[ShareCall], results: Result<CallResults, ClientError>) -> Vec<CallResult> {
     let unavailable = |reason: &str| Err(ShareStateError::NoCoordinator(reason.to_owned()));
-    match send_calls(channels, to, calls).await {
+    match results {
         Ok(results) => {
             let result_of = |call: &ShareCall| {
                 let key = call.key().map(|key| (key.topic_id, key.partition.0));
