@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
 
-use crate::dist::{self, Architecture, Toolchain};
+use crate::dist::{self, Toolchain, packaged_architectures};
 use crate::steps::Steps;
 use crate::{command, programs, root, target};
 
@@ -60,9 +60,7 @@ pub(crate) fn run_steps(steps: &mut Steps, expression: &str) -> Result<()> {
         .env("KLAMM_PACKAGES", &packages)
         .env("KLAMM_VERSION", env!("CARGO_PKG_VERSION"));
     tests.env("KLAMM_TEST_HOME", target().join("tools/package-tests"));
-    steps.attempt(&dist::name_test_step("package tests")?, || {
-        command::execute(tests.args(["-k", expression]))
-    });
+    steps.attempt("package tests", || command::execute(tests.args(["-k", expression])));
     for architecture in packaged_architectures().filter(|architecture| !architecture.is_native()) {
         if expression.is_empty() || expression == architecture.name() {
             let name = format!("record and log tests for {}", architecture.name());
@@ -70,17 +68,6 @@ pub(crate) fn run_steps(steps: &mut Steps, expression: &str) -> Result<()> {
         }
     }
     Ok(())
-}
-
-fn packaged_architectures() -> impl Iterator<Item = Architecture> {
-    Architecture::ALL.into_iter().filter(|architecture| {
-        let archive = format!(
-            "klamm-{}-linux-{}.tar.gz",
-            env!("CARGO_PKG_VERSION"),
-            architecture.name()
-        );
-        dist::directory().join(archive).exists()
-    })
 }
 
 /// Installs the programs that the tests run, and returns the directories of the tests' `PATH`.

@@ -57,7 +57,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
 fn start(options: &Options, first: u64, seeds: u64) -> Result<Child> {
     command::cargo()
         .args(TEST)
-        .args(["--", "--exact", "simulator::no_seed_violates_an_invariant"])
+        .args(["--", "--exact", SEEDS_TEST])
         .env("KLAMM_RAFT_FIRST_SEED", first.to_string())
         .env("KLAMM_RAFT_SEEDS", seeds.to_string())
         .env("KLAMM_RAFT_SECONDS", options.seconds.to_string())
@@ -66,6 +66,7 @@ fn start(options: &Options, first: u64, seeds: u64) -> Result<Child> {
         .context("cannot start cargo")
 }
 
+pub(crate) const SEEDS_TEST: &str = "simulator::no_seed_violates_an_invariant";
 const TEST: [&str; 7] = [
     "test",
     "--quiet",

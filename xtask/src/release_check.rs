@@ -1,6 +1,6 @@
 //! `cargo xtask release-check`: checks one commit before a release.
 //!
-//! The default parts have a budget of 150 minutes on two cores after `cargo xtask dist`, and their cases test the binary that it
+//! The default parts have a budget of 150 minutes on two cores after `cargo xtask dist`, and test the packages that it
 //! has built. The other parts are the long checks, which run only if `--only` names them.
 
 use std::hash::BuildHasher;
@@ -12,10 +12,11 @@ use std::time::SystemTime;
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 
-use crate::release_report::{self, ReleaseReport};
+use crate::dist::Packages;
+use crate::release_report::{self, PartRun, ReleaseReport};
 use crate::steps::Steps;
 use crate::system_test::{self, Against, SWAP_VERSIONS, VERSIONS};
-use crate::{command, compat, dist, fuzz, kubernetes_check, lock, package_tests, portability, release_seeds, test};
+use crate::{command, compat, fuzz, kubernetes_check, lock, package_tests, portability, release_seeds, test};
 
 /// The parts that every release needs. `Cases` comes first, because it compiles for `Tests` and `Seeds` while its cases wait.
 const DEFAULT_PARTS: [Part; 6] = [
@@ -41,15 +42,20 @@ const LATENCY_TESTS: [&str; 2] = ["robustness::misbehaving_clients", "documentat
 /// The releases of Apache Kafka that run only the migration cases. The harness selects the cases of each.
 const OLDER_KAFKA_VERSIONS: [&str; 8] = ["3.3.2", "3.6.2", "3.7.2", "3.8.1", "3.9.1", "4.0.0", "4.1.1", "4.2.0"];
 /// The environment variables that narrow the tests or replace a binary. A run with one of them does not verify the commit.
-const OVERRIDES: [&str; 8] = [
+const OVERRIDES: [&str; 13] = [
     "DAMAGE_FILTER",
     "KAFKA_SUITE_FILTER",
     "KAFKA_SUITE_REFERENCE",
+    "KAFKA_SUITE_RESUME",
     "KLAMM_BINARY",
     "KLAMM_COMPAT_BINARY",
     "KLAMM_COMPAT_PREVIOUS",
+    "KLAMM_CPU_COUNT",
     "KLAMM_FOUNDING_SEEDS",
+    "KLAMM_RAFT_SECONDS",
+    "KLAMM_RAFT_SEEDS",
     "PROPTEST_CASES",
+    "PYTEST_ADDOPTS",
 ];
 
 #[derive(clap::Args)]
@@ -79,7 +85,7 @@ pub(crate) struct Options {
 enum Part {
     /// The short form of every compatibility case
     Cases,
-    /// Clippy, the Rust tests with a fresh seed, and the latency tests with their strict limits, which need an idle machine
+    /// Clippy, the Rust tests with a fresh seed, the build of the fuzz targets, and the latency tests with their strict limits, which need an idle machine
     Tests,
     /// A few fresh seeds of each simulation
     Seeds,
@@ -87,7 +93,7 @@ enum Part {
     Swap,
     /// Build the previous release from the git history, and upgrade and downgrade a cluster under load
     Upgrade,
-    /// Build the packages for this machine's architecture, and test them in containers
+    /// Test the packages in containers
     NativePackages,
     /// Long check: thousands of seeds of each simulation, and their coverage
     Simulators,
@@ -126,12 +132,31 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         [] => &DEFAULT_PARTS,
         parts => parts,
     };
+    let is_complete = options.only.is_empty();
+    let report = match find_report()? {
+        Ok(report) => Some(report),
+        Err(reason) => {
+            ensure!(!options.resume, "cannot resume while {reason}");
+            ensure!(
+                !is_complete,
+                "cannot check the commit while {reason}; to run parts without recording them, name them with --only"
+            );
+            eprintln!("== no part is recorded, because {reason}");
+            None
+        }
+    };
     print_seed();
     let result = Steps::run(|steps| {
+        let packages = obtain_packages(steps, parts)?;
         let mut failed = Vec::new();
         // The parts are independent, so one run finds the failures of all of them.
         for part in parts {
-            if let Err(e) = part.run_and_record(steps, seed, options.resume) {
+            let _lock = lock::acquire(&part.lock_name())?;
+            let result = match &report {
+                Some(report) => part.run_and_record(steps, report, seed, packages.as_ref(), options.resume),
+                None => part.run(steps, seed, packages.as_ref()),
+            };
+            if let Err(e) = result {
                 eprintln!("xtask: {e:#}");
                 failed.push(part.name());
             }
@@ -144,19 +169,36 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         ensure!(failed.is_empty(), "these parts stopped early: {}", failed.join(", "));
         Ok(())
     });
-    result.and(review_report())
+    result.and(report.map_or(Ok(()), |report| review_report(&report, is_complete)))
 }
 
-/// Prints the parts that have not passed for this commit, in this run or any other. Fails if a repeated step has no cause.
-fn review_report() -> Result<()> {
-    let Some(report) = release_report::current_path()?.map(ReleaseReport::new) else {
-        eprintln!("== no part counts as passed, because there are uncommitted changes");
-        return Ok(());
-    };
+/// Returns the report of the current commit, or the reason why this run does not verify a commit.
+fn find_report() -> Result<Result<ReleaseReport, String>> {
+    if let Some(variable) = OVERRIDES.into_iter().find(|name| std::env::var_os(name).is_some()) {
+        return Ok(Err(format!("{variable} is set")));
+    }
+    let report = release_report::current_path()?.map(ReleaseReport::new);
+    Ok(report.ok_or_else(|| "there are uncommitted changes".to_owned()))
+}
+
+/// Returns the packages if one of the parts needs them. All parts of a run test the same ones.
+fn obtain_packages(steps: &mut Steps, parts: &[Part]) -> Result<Option<Packages>> {
+    let has_other_node = std::env::var_os("KLAMM_COMPAT_BINARY").is_some();
+    let are_needed = |part: &Part| part.tests_packages() || (part.tests_packaged_node() && !has_other_node);
+    let obtain = || Packages::obtain(steps, parts.contains(&Part::Packages));
+    parts.iter().any(are_needed).then(obtain).transpose()
+}
+
+/// Prints the parts that have not passed for this commit and the packages in `target/dist`, in this run or any other.
+/// Fails if a repeated step has no cause, or if a run that `is_complete` leaves a default part.
+fn review_report(report: &ReleaseReport, is_complete: bool) -> Result<()> {
+    report.check_working_tree()?;
+    let packages = Packages::find_current().inspect_err(|e| eprintln!("== {e:#}")).ok();
     let mut pending = Vec::new();
     let mut long = Vec::new();
     for part in Part::value_variants() {
-        if !report.pending_seeds(&part.name(), test::FIXED_SEED)?.is_empty() {
+        let run = part.describe_run(test::FIXED_SEED, packages.as_ref());
+        if !report.pending_seeds(&run)?.is_empty() {
             let list = if DEFAULT_PARTS.contains(part) {
                 &mut pending
             } else {
@@ -166,7 +208,7 @@ fn review_report() -> Result<()> {
         }
     }
     if pending.is_empty() {
-        eprintln!("== every default part has passed for this commit");
+        eprintln!("== every default part has passed for this commit and the packages in target/dist");
     } else {
         eprintln!("== parts that have not passed for this commit: {}", pending.join(","));
     }
@@ -181,6 +223,10 @@ fn review_report() -> Result<()> {
         eprintln!("== passed only when repeated: {step}");
     }
     ensure!(
+        !is_complete || pending.is_empty(),
+        "the commit has not passed; `cargo xtask release-check --resume` repeats the missing steps with their seeds"
+    );
+    ensure!(
         unexplained.is_empty(),
         "a repeated step has no cause; record it with `cargo xtask release-check --explain PART/STEP CAUSE`"
     );
@@ -193,60 +239,70 @@ impl Part {
         value.get_name().to_owned()
     }
 
-    fn run_and_record(self, steps: &mut Steps, seed: u64, resumes: bool) -> Result<()> {
-        let name = self.name();
-        let _lock = lock::acquire(match self {
+    fn tests_packages(self) -> bool {
+        matches!(self, Self::NativePackages | Self::Packages)
+    }
+
+    fn tests_packaged_node(self) -> bool {
+        matches!(self, Self::Cases | Self::Swap | Self::Upgrade)
+    }
+
+    fn lock_name(self) -> String {
+        match self {
             // These parts share test binaries and their logs, and a long debug build would make `cargo xtask dev` in a test time out.
-            Self::Cases | Self::Tests | Self::System | Self::Portable => "rust-tests",
-            Self::NativePackages | Self::Packages => "packages",
-            _ => &name,
-        })?;
-        let variable = OVERRIDES
-            .into_iter()
-            .find(|variable| std::env::var_os(variable).is_some());
-        let Some(path) = release_report::current_path()?.filter(|_| variable.is_none()) else {
-            let reason = match variable {
-                Some(variable) => format!("{variable} is set"),
-                None => "there are uncommitted changes".to_owned(),
-            };
-            ensure!(!resumes, "cannot resume while {reason}");
-            eprintln!("== part {name} is not recorded, because {reason}");
-            return self.run(steps, seed);
-        };
+            Self::Cases | Self::Tests | Self::System | Self::Portable => "rust-tests".to_owned(),
+            Self::NativePackages | Self::Packages => "packages".to_owned(),
+            _ => self.name(),
+        }
+    }
+
+    fn describe_run(self, seed: u64, packages: Option<&Packages>) -> PartRun {
         // The other parts ignore the seed, so any later success resolves their failures.
         let is_seeded = matches!(self, Self::Tests | Self::Seeds | Self::Simulators | Self::Soak);
-        let seed = if is_seeded { seed } else { test::FIXED_SEED };
-        let report = ReleaseReport::new(path.clone());
+        let packages = packages.filter(|_| self.tests_packages() || self.tests_packaged_node());
+        PartRun {
+            part: self.name(),
+            seed: if is_seeded { seed } else { test::FIXED_SEED },
+            packages: packages.map(|packages| packages.hash.clone()),
+        }
+    }
+
+    fn run_and_record(
+        self,
+        steps: &mut Steps,
+        report: &ReleaseReport,
+        seed: u64,
+        packages: Option<&Packages>,
+        resumes: bool,
+    ) -> Result<()> {
+        let mut run = self.describe_run(seed, packages);
         let seeds = if resumes {
-            report.pending_seeds(&name, seed)?
+            report.pending_seeds(&run)?
         } else {
-            vec![seed]
+            vec![run.seed]
         };
         if seeds.is_empty() {
-            steps.skip(&format!("{name}, which has passed for this commit"));
+            steps.skip(&format!("{}, which has passed for this commit", run.part));
         }
         for seed in seeds {
-            eprintln!("== part {name} with seed {seed}; report: {}", path.display());
-            report.record_start(&name, seed)?;
+            run.seed = seed;
+            eprintln!("== part {} with seed {seed}", run.part);
+            report.check_working_tree()?;
+            report.record_start(&run)?;
             let first_step = steps.outcomes().len();
-            let journal = report.journal(&name, seed, resumes)?;
-            steps.set_journal(Some(Arc::new(journal)));
-            let result = self.run(steps, seed);
+            steps.set_journal(Some(Arc::new(report.journal(&run, resumes)?)));
+            let result = self.run(steps, seed, packages);
             steps.set_journal(None);
-            if release_report::current_path()?.as_ref() == Some(&path) {
-                report.record(&name, seed, &steps.outcomes()[first_step..], &result)?;
-            } else {
-                eprintln!("== part {name} is not recorded, because the working tree changed while it ran");
-            }
+            report.record(&run, &steps.outcomes()[first_step..], &result)?;
             result?;
         }
         Ok(())
     }
 
-    fn run(self, steps: &mut Steps, seed: u64) -> Result<()> {
+    fn run(self, steps: &mut Steps, seed: u64, packages: Option<&Packages>) -> Result<()> {
         match self {
             Self::Cases => {
-                let node = build_packaged_node(steps)?;
+                let node = prepare_cases(steps, packages)?;
                 system_test::run_short_cases(steps, &node)
             }
             Self::Tests => run_tests(steps, seed),
@@ -254,12 +310,9 @@ impl Part {
                 release_seeds::run_short_steps(steps, seed);
                 Ok(())
             }
-            Self::Swap => run_rolling_swaps(steps),
-            Self::Upgrade => run_rolling_upgrade(steps),
-            Self::NativePackages => {
-                dist::run_steps(steps, &dist::Options::for_release_check().native())?;
-                package_tests::run_steps(steps, "")
-            }
+            Self::Swap => run_rolling_swaps(steps, packages),
+            Self::Upgrade => run_rolling_upgrade(steps, packages),
+            Self::NativePackages => package_tests::run_steps(steps, ""),
             Self::Simulators => release_seeds::run_steps(steps, seed),
             Self::System => system_test::run_for_release(steps),
             Self::Compat => system_test::run_all_cases(steps, Against::Klamm, &VERSIONS),
@@ -267,7 +320,13 @@ impl Part {
             Self::Matrix => system_test::run_all_cases(steps, Against::Klamm, &OLDER_KAFKA_VERSIONS),
             Self::Threads => run_with_many_threads(steps),
             Self::Soak => run_soak_cases(steps, seed),
-            Self::Packages => build_and_test_packages(steps),
+            Self::Packages => {
+                steps.attempt(
+                    "Helm chart and Strimzi layer on Kubernetes",
+                    kubernetes_check::run_with_packages,
+                );
+                package_tests::run_steps(steps, "")
+            }
             Self::Fuzz => fuzz::run_steps(steps, &[], fuzz::DEFAULT_SECONDS),
             Self::Portable => {
                 portability::run_steps(steps);
@@ -280,18 +339,22 @@ impl Part {
 fn run_tests(steps: &mut Steps, seed: u64) -> Result<()> {
     test::static_checks(steps)?;
     test::clippy(steps)?;
-    test::attempt_all(steps, test::cargo_test, &test::variables(&seed.to_string(), true));
+    let seed = seed.to_string();
+    let mut variables = test::variables(&seed, true);
+    variables.push(test::REQUIRE_FAULTS);
+    test::attempt_all(steps, test::cargo_test, &variables);
     // These tests run again one at a time, because the first run shares the cores with other tests.
     steps.attempt("tests with strict latency limits", || {
         let mut cargo = command::cargo();
         cargo.args(["test", "--workspace", "--test", "klamm", "--", "--test-threads=1"]);
         command::execute(cargo.args(LATENCY_TESTS).env("KLAMM_STRICT_LATENCY", "1"))
     });
+    steps.attempt("fuzz targets", fuzz::check);
     Ok(())
 }
 
-fn run_rolling_swaps(steps: &mut Steps) -> Result<()> {
-    let node = build_packaged_node(steps)?;
+fn run_rolling_swaps(steps: &mut Steps, packages: Option<&Packages>) -> Result<()> {
+    let node = prepare_cases(steps, packages)?;
     for version in SWAP_VERSIONS {
         steps.attempt(&format!("compat: rolling-swap with Apache Kafka {version}"), || {
             command::execute(full_case("rolling-swap", &node).args(["--kafka", version]))
@@ -300,8 +363,8 @@ fn run_rolling_swaps(steps: &mut Steps) -> Result<()> {
     Ok(())
 }
 
-fn run_rolling_upgrade(steps: &mut Steps) -> Result<()> {
-    let node = build_packaged_node(steps)?;
+fn run_rolling_upgrade(steps: &mut Steps, packages: Option<&Packages>) -> Result<()> {
+    let node = prepare_cases(steps, packages)?;
     steps.attempt("compat: upgrade from the previous release", || {
         command::execute(&mut full_case("rolling-upgrade", &node))
     });
@@ -316,11 +379,11 @@ fn full_case(name: &str, node: &Path) -> Command {
 }
 
 /// Builds the harness and returns the binary of the packages, or the binary that `KLAMM_COMPAT_BINARY` names.
-fn build_packaged_node(steps: &mut Steps) -> Result<PathBuf> {
+fn prepare_cases(steps: &mut Steps, packages: Option<&Packages>) -> Result<PathBuf> {
     steps.require("build the compat harness", compat::build_harness)?;
     match std::env::var_os("KLAMM_COMPAT_BINARY") {
         Some(path) => Ok(path.into()),
-        None => steps.require("build the node of the packages", dist::build_native_binary),
+        None => Ok(packages.context("there are no packages")?.node.clone()),
     }
 }
 
@@ -350,16 +413,30 @@ fn build_for_cases(steps: &mut Steps) -> Result<()> {
     steps.require("build the compat harness", compat::build_harness)
 }
 
-fn build_and_test_packages(steps: &mut Steps) -> Result<()> {
-    dist::run_steps(steps, &dist::Options::for_release_check())?;
-    steps.attempt(
-        &dist::name_test_step("Helm chart and Strimzi layer on Kubernetes")?,
-        kubernetes_check::run_with_packages,
-    );
-    package_tests::run_steps(steps, "")
-}
-
 fn fresh_seed() -> u64 {
     let hasher = std::hash::BuildHasherDefault::<std::hash::DefaultHasher>::default();
     hasher.hash_one((SystemTime::now(), std::process::id())) % SEED_MAX
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Cargo reports success if a filter matches no test.
+    #[test]
+    fn the_tests_that_tasks_select_by_name_exist() {
+        let read = |path: String| std::fs::read_to_string(crate::root().join(path)).unwrap();
+        for module in LATENCY_TESTS {
+            let source = read(format!("crates/klamm/tests/{}.rs", module.replace("::", "/")));
+            assert!(source.contains("#[test]"), "{module}");
+        }
+        for (directory, test) in [
+            ("crates/klamm/tests", system_test::README_TEST),
+            ("crates/kraft/raft/src", crate::raft_sim::SEEDS_TEST),
+        ] {
+            let (module, function) = test.split_once("::").unwrap();
+            let source = read(format!("{directory}/{module}/mod.rs"));
+            assert!(source.contains(&format!("fn {function}(")), "{test}");
+        }
+    }
 }

@@ -10,7 +10,22 @@ use anyhow::{Context, Result, ensure};
 pub(crate) trait Journal: Send + Sync {
     /// Returns whether the step need not run again.
     fn has_passed(&self, step: &str) -> bool;
+    /// A step that has started and has no result counts as failed.
+    fn record_start(&self, step: &str) -> Result<()>;
     fn record(&self, step: &str, has_passed: bool) -> Result<()>;
+}
+
+/// Runs a step, and records its start and its result in the journal. The step fails if either cannot be recorded.
+pub(crate) fn run_recorded<T>(
+    journal: Option<&dyn Journal>,
+    name: &str,
+    step: impl FnOnce() -> Result<T>,
+) -> Result<T> {
+    let Some(journal) = journal else { return step() };
+    journal.record_start(name)?;
+    let result = step();
+    let recorded = journal.record(name, result.is_ok());
+    result.and_then(|value| recorded.map(|()| value))
 }
 
 /// The outcomes of the steps that have run.
@@ -81,7 +96,7 @@ impl Steps {
     pub(crate) fn require<T>(&mut self, name: &str, step: impl FnOnce() -> Result<T>) -> Result<T> {
         let start = Instant::now();
         eprintln!("== {name}");
-        let result = step();
+        let result = run_recorded(self.journal.as_deref(), name, step);
         let duration = start.elapsed();
         eprintln!("== {name} took {} s", duration.as_secs());
         self.outcomes.push(Outcome {
@@ -89,11 +104,6 @@ impl Steps {
             duration,
             has_passed: result.is_ok(),
         });
-        if let Some(journal) = &self.journal
-            && let Err(e) = journal.record(name, result.is_ok())
-        {
-            eprintln!("xtask: {e:#}");
-        }
         result.with_context(|| format!("the step `{name}` failed"))
     }
 
@@ -134,6 +144,10 @@ mod tests {
             step.starts_with("old")
         }
 
+        fn record_start(&self, _: &str) -> Result<()> {
+            Ok(())
+        }
+
         fn record(&self, step: &str, has_passed: bool) -> Result<()> {
             Ok(self.send(format!("{step}: {has_passed}"))?)
         }
@@ -152,5 +166,14 @@ mod tests {
             recorded.try_iter().collect::<Vec<_>>(),
             ["old build: true", "first: false", "second: true"]
         );
+    }
+
+    #[test]
+    fn a_step_fails_if_its_result_cannot_be_recorded() {
+        let (journal, _) = channel::<String>();
+        let mut steps = Steps::default();
+        steps.set_journal(Some(Arc::new(journal)));
+        assert!(steps.require("build", || Ok(())).is_err());
+        assert!(!steps.outcomes()[0].has_passed);
     }
 }

@@ -21,6 +21,9 @@ pub(crate) const FIXED_SEED: u64 = 1;
 /// The cluster simulator's seeds. They are fixed, because not every range of 200 reaches all the required states.
 pub(crate) const SIMULATOR_SEEDS: [&str; 2] = ["--seed=1", "--seeds=200"];
 
+/// With this variable, a test fails if the host cannot inject its fault, instead of being skipped.
+pub(crate) const REQUIRE_FAULTS: (&str, &str) = ("KLAMM_REQUIRE_FAULTS", "1");
+
 /// These targets include the simulator's binary, because the simulator's own tests enable the feature that it needs.
 const CLIPPY: [&str; 6] = ["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"];
 
@@ -114,8 +117,8 @@ pub(crate) fn start_clippy() -> Result<Background> {
     Background::start("clippy", Background::command("cargo").args(CLIPPY))
 }
 
-/// Starts the built simulator in the background. The simulator runs in virtual time, so sharing the CPU with the tests cannot
-/// change its result.
+/// Starts the built simulator in the background. It runs in virtual time, and its watchdog does not count the time spent
+/// waiting for a CPU, so the tests next to it cannot change its result.
 pub(crate) fn start_simulator() -> Result<Background> {
     let mut simulator = Background::command(optimized::path(optimized::SIMULATOR));
     simulator.args(SIMULATOR_SEEDS);

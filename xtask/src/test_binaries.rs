@@ -121,6 +121,9 @@ impl TestBinary {
             let cores = std::thread::available_parallelism()?.get();
             test.arg(format!("--test-threads={}", cores + 2));
         }
+        if let Some(journal) = journal {
+            journal.record_start(&self.file_name())?;
+        }
         let (status, output) = Background::start(&self.file_name(), &mut test)?.wait()?;
         eprint!("-- {}{output}", self.name);
         let counts = parse_counts(&output);

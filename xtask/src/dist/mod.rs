@@ -11,6 +11,7 @@ mod files;
 mod image;
 mod licenses;
 mod manual;
+mod packages;
 mod sbom;
 mod toolchain;
 mod training;
@@ -26,6 +27,7 @@ use self::archive::ReleaseTree;
 pub(crate) use self::binary::Architecture;
 use self::binary::Binary;
 pub(crate) use self::image::unpack as unpack_image;
+pub(crate) use self::packages::{Packages, packaged_architectures};
 pub(crate) use self::toolchain::Toolchain;
 use crate::steps::Steps;
 use crate::{command, lock, root, target};
@@ -49,30 +51,6 @@ pub(crate) struct Options {
     /// Omit profile-guided optimization, which compiles the binary for this machine's architecture twice
     #[arg(long, conflicts_with = "binary")]
     no_pgo: bool,
-    /// Whether to use the profile of an earlier build of this commit, with which cargo reuses the compiled code.
-    #[arg(skip)]
-    reuses_profile: bool,
-}
-
-impl Options {
-    /// Selects all architectures. The commit's profile is reused, so that all parts of a release check test the same binary.
-    pub(crate) fn for_release_check() -> Self {
-        Self {
-            reuses_profile: true,
-            ..Self::default()
-        }
-    }
-
-    /// Selects only this machine's architecture.
-    pub(crate) fn native(self) -> Self {
-        let native = Architecture::ALL
-            .into_iter()
-            .filter(|architecture| architecture.is_native());
-        Self {
-            arch: native.collect(),
-            ..self
-        }
-    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -87,7 +65,7 @@ enum Package {
 
 /// The properties that all packages of a run share.
 struct Release {
-    /// The abbreviated commit, with the suffix `-dirty` if the checkout has uncommitted changes.
+    /// See [`describe_commit`].
     commit: String,
     /// The modification time of the packaged files, in seconds since the epoch.
     time: u64,
@@ -106,28 +84,12 @@ pub(crate) fn directory() -> PathBuf {
     target().join("dist")
 }
 
-/// Returns the name of a step that tests the packages. It includes their hash, so that a result never counts for other files.
-pub(crate) fn name_test_step(title: &str) -> Result<String> {
-    let hash = files::sha256(&directory().join(CHECKSUMS))?;
-    Ok(format!("{title} ({CHECKSUMS} {hash:.16})"))
-}
-
 /// Returns the file name of the packaged Helm chart.
 pub(crate) fn chart_name() -> String {
     format!("klamm-{VERSION}.tgz")
 }
 
-/// Returns the binary of this machine's packages, and builds it unless an earlier run has done so for this commit.
-pub(crate) fn build_native_binary() -> Result<PathBuf> {
-    let native = Architecture::ALL
-        .into_iter()
-        .find(|architecture| architecture.is_native());
-    let native = native.context("no package exists for this machine's architecture")?;
-    let _lock = lock::acquire(STAGING)?;
-    training::build(&Toolchain::install(native)?, &Release::start()?, true)
-}
-
-pub(crate) fn run_steps(steps: &mut Steps, options: &Options) -> Result<()> {
+fn run_steps(steps: &mut Steps, options: &Options) -> Result<()> {
     let _lock = lock::acquire(STAGING)?;
     let release = Release::start()?;
     let is_selected = |package| options.only.is_empty() || options.only.contains(&package);
@@ -147,7 +109,13 @@ pub(crate) fn run_steps(steps: &mut Steps, options: &Options) -> Result<()> {
             steps.require(&step("image"), || image::build(&release, &binary, &tree))?;
         }
     }
-    steps.require("checksums", || release.finish())
+    steps.require("checksums", || {
+        ensure!(
+            describe_commit()? == release.commit,
+            "the checkout has changed during the build; run it again"
+        );
+        release.finish()
+    })
 }
 
 fn obtain_binaries(steps: &mut Steps, options: &Options, release: &Release) -> Result<Vec<Binary>> {
@@ -178,7 +146,7 @@ fn obtain_binaries(steps: &mut Steps, options: &Options, release: &Release) -> R
         binaries.push(steps.require(&step, || {
             let toolchain = Toolchain::install(architecture)?;
             let path = if architecture.is_native() && !options.no_pgo {
-                training::build(&toolchain, release, options.reuses_profile)?
+                training::build(&toolchain, release)?
             } else {
                 toolchain.build(&release.commit, &[])?
             };
@@ -204,10 +172,18 @@ fn package_kubernetes(release: &Release) -> Result<()> {
     files::copy_tracked("packaging/strimzi", &release.output.join("strimzi"))
 }
 
+/// Returns the abbreviated commit, with the suffix `-dirty` if the checkout has uncommitted changes.
+fn describe_commit() -> Result<String> {
+    let is_dirty = !git(&["status", "--porcelain"])?.is_empty();
+    Ok(git(&["rev-parse", "--short=12", "HEAD"])? + if is_dirty { "-dirty" } else { "" })
+}
+
+fn git(arguments: &[&str]) -> Result<String> {
+    command::output("git", arguments).map(|text| text.trim().to_owned())
+}
+
 impl Release {
     fn start() -> Result<Self> {
-        let git = |arguments: &[&str]| command::output("git", arguments).map(|text| text.trim().to_owned());
-        let is_dirty = !git(&["status", "--porcelain"])?.is_empty();
         let time = match std::env::var("SOURCE_DATE_EPOCH") {
             Ok(time) => time,
             Err(_) => git(&["log", "-1", "--format=%ct"])?,
@@ -217,7 +193,7 @@ impl Release {
         let output = staging.join("output");
         fs::create_dir_all(&output)?;
         Ok(Self {
-            commit: git(&["rev-parse", "--short=12", "HEAD"])? + if is_dirty { "-dirty" } else { "" },
+            commit: describe_commit()?,
             time: time.parse().context("SOURCE_DATE_EPOCH must be a number of seconds")?,
             output,
             staging,

@@ -16,7 +16,7 @@ use crate::{command, programs, target};
 pub(super) const GLIBC_MINOR: u32 = 28;
 const GCC_VERSION: &str = "14.3.0";
 /// A separate target directory, so that these builds and those with the machine's compiler keep their caches.
-pub(super) const BUILD_DIRECTORY: &str = "dist-build";
+const BUILD_DIRECTORY: &str = "dist-build";
 
 pub(crate) struct Toolchain {
     architecture: Architecture,

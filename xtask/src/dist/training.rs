@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 
-use super::toolchain::{BUILD_DIRECTORY, Toolchain};
+use super::toolchain::Toolchain;
 use super::{Release, files};
-use crate::{bench, command, programs, target};
+use crate::{bench, command, programs};
 
 /// The workloads that cover the request paths of a broker. None of them needs a JVM or root.
 const WORKLOADS: &str = "produce,fetch,small,e2e,members,beats,commit,catch-up,transactions,shares,tls,handshakes,\
@@ -19,29 +19,13 @@ const COUNTER_FILE: &str = "%m%c.profraw";
 const NO_VALUE_PROFILE: &str = "-Cllvm-args=-disable-vp";
 
 /// Builds the optimized binary for this machine's architecture, and returns its path.
-pub(super) fn build(toolchain: &Toolchain, release: &Release, reuses_profile: bool) -> Result<PathBuf> {
-    let directory = target().join(BUILD_DIRECTORY).join("profiles").join(&release.commit);
-    let profile = obtain_profile(&directory, reuses_profile, || {
-        train(toolchain, &release.commit, &release.staging)
-    })?;
-    let use_profile = format!("-Cprofile-use={}", profile.display());
-    toolchain.build(&release.commit, &[&use_profile, NO_VALUE_PROFILE])
-}
-
-/// Returns the only profile in `directory`. Unless an existing one is reused, `create` supplies it.
-fn obtain_profile(directory: &Path, reuses: bool, create: impl FnOnce() -> Result<PathBuf>) -> Result<PathBuf> {
-    if !reuses {
-        files::remove(directory)?;
-    }
-    std::fs::create_dir_all(directory)?;
-    if let Some(name) = files::list(directory)?.first() {
-        return Ok(directory.join(name));
-    }
-    let profile = create()?;
+pub(super) fn build(toolchain: &Toolchain, release: &Release) -> Result<PathBuf> {
+    let profile = train(toolchain, &release.commit, &release.staging)?;
     // Cargo does not watch the input files of registry crates, so a new profile needs a new name.
-    let named = directory.join(format!("{}.profdata", files::sha256(&profile)?));
+    let named = profile.with_file_name(format!("{}.profdata", files::sha256(&profile)?));
     std::fs::rename(&profile, &named)?;
-    Ok(named)
+    let use_profile = format!("-Cprofile-use={}", named.display());
+    toolchain.build(&release.commit, &[&use_profile, NO_VALUE_PROFILE])
 }
 
 /// Builds and runs the instrumented binary, and returns the path of its profile.
@@ -86,17 +70,6 @@ fn llvm_major_version(description: &str) -> Option<u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_build_reuses_the_latest_profile_only_on_request() {
-        let home = target().join(format!("tmp/profiles-{}", std::process::id()));
-        let used = [(true, "a"), (true, "b"), (false, "c"), (true, "d")].map(|(reuses, text)| {
-            let create = || files::write(&home.join("new"), text).map(|()| home.join("new"));
-            files::read(&obtain_profile(&home.join("commit"), reuses, create).unwrap()).unwrap()
-        });
-        files::remove(&home).unwrap();
-        assert_eq!(used, ["a", "a", "c", "c"]);
-    }
 
     #[test]
     fn the_llvm_version_is_read_from_the_compiler_description() {

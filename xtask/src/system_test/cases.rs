@@ -10,8 +10,8 @@ use anyhow::{Result, ensure};
 
 use self::Group::{Applications, Remaining, Safety, Security, Storage, Suite};
 use crate::background::Background;
-use crate::steps::Steps;
-use crate::{command, compat};
+use crate::steps::{Journal, Steps, run_recorded};
+use crate::{command, compat, test};
 
 pub(crate) const VERSIONS: [&str; 2] = [DEFAULT, NEWEST];
 /// The versions with which a release check replaces every node of a cluster.
@@ -225,7 +225,10 @@ impl Selection<'_> {
     pub(super) fn run(&self, steps: &mut Steps) {
         let concurrent = self.select(CONCURRENT);
         if !concurrent.is_empty() {
-            steps.attempt("compat: concurrent cases", || run_concurrent(self, &concurrent));
+            let journal = steps.journal();
+            steps.attempt("compat: concurrent cases", || {
+                run_concurrent(self, &concurrent, journal.as_deref())
+            });
         }
         for case @ (filter, ..) in self.select(SERIAL) {
             steps.attempt(&format!("compat: {filter}"), || {
@@ -271,6 +274,9 @@ impl Selection<'_> {
                 .arg("--exact")
                 .env("KAFKA_SUITE_FILTER", CI_SUITE_CLASSES.join(" "));
         }
+        if matches!(self.scope, Scope::Release) {
+            harness.envs([test::REQUIRE_FAULTS]);
+        }
         harness.arg(filter);
         harness
     }
@@ -282,12 +288,12 @@ fn unlisted_cases(catalog: &str) -> impl Iterator<Item = &str> {
     catalog.lines().filter(move |name| !is_listed(name))
 }
 
-fn run_concurrent(selection: &Selection<'_>, cases: &[Case]) -> Result<()> {
+fn run_concurrent(selection: &Selection<'_>, cases: &[Case], journal: Option<&dyn Journal>) -> Result<()> {
     let next = AtomicUsize::new(0);
     let failed: Vec<&str> = std::thread::scope(|scope| {
         let workers = SLOTS.map(|slot| {
             let next = &next;
-            scope.spawn(move || run_slot(selection, slot, cases, next))
+            scope.spawn(move || run_slot(selection, slot, cases, next, journal))
         });
         let results = workers.into_iter().map(|worker| worker.join());
         results
@@ -300,13 +306,24 @@ fn run_concurrent(selection: &Selection<'_>, cases: &[Case]) -> Result<()> {
 
 /// Runs cases one after another until all have been taken, and returns the names of the cases that
 /// failed.
-fn run_slot(selection: &Selection<'_>, slot: &str, cases: &[Case], next: &AtomicUsize) -> Vec<&'static str> {
+fn run_slot(
+    selection: &Selection<'_>,
+    slot: &str,
+    cases: &[Case],
+    next: &AtomicUsize,
+    journal: Option<&dyn Journal>,
+) -> Vec<&'static str> {
     let mut failed = Vec::new();
     while let Some(case @ (filter, ..)) = cases.get(next.fetch_add(1, Ordering::Relaxed)) {
+        let step = format!("compat: {filter}");
+        if journal.is_some_and(|journal| journal.has_passed(&step)) {
+            continue;
+        }
         let mut harness = selection.command(case);
         harness.env("KLAMM_COMPAT_SLOT", slot);
         // Write each case's output to its own log file, so that the output of concurrent cases is not interleaved.
-        if let Err(e) = Background::start(&format!("compat-{filter}"), &mut harness).and_then(Background::finish) {
+        let run = || Background::start(&format!("compat-{filter}"), &mut harness)?.finish();
+        if let Err(e) = run_recorded(journal, &step, run) {
             eprintln!("xtask: {e:#}");
             failed.push(*filter);
         }

@@ -9,7 +9,7 @@ use anyhow::Result;
 use crate::{command, target};
 
 const SOURCE_VERSION: &str = "0.20.2";
-const CONDA_PACKAGE: &str = "cargo-deny>=0.19,<0.21";
+const CONDA_PACKAGE: &str = "cargo-deny=0.19.0";
 
 pub(super) fn run() -> Result<()> {
     let arguments = ["--log-level", "error", "check", "bans", "licenses", "sources"];
@@ -27,7 +27,8 @@ fn install() -> Result<PathBuf> {
     }
     if !prebuilt.exists() && command::exists("micromamba") {
         let mut create = command::new("micromamba");
-        create.args(["create", "--yes", "--quiet", "--channel", "conda-forge", CONDA_PACKAGE]);
+        create.args(["create", "--yes", "--quiet", "--override-channels"]);
+        create.args(["--channel", "conda-forge", CONDA_PACKAGE]);
         if let Err(e) = command::execute(create.arg("--prefix").arg(&prefix)) {
             eprintln!("xtask: {e:#}; building cargo-deny from source instead");
         }

@@ -17,6 +17,8 @@ use self::cases::{Group, Scope, Selection};
 use crate::steps::Steps;
 use crate::{bench, command, compat, fuzz, lint, lock, optimized, sim, target, test};
 
+pub(crate) const README_TEST: &str = "documentation::every_command_works_as_written";
+
 #[derive(clap::Args)]
 pub(crate) struct Options {
     /// Run only these groups of cases [default: all]
@@ -136,10 +138,9 @@ fn hosts(node: &Path) -> Result<()> {
 /// Tests the README by running `cargo xtask dev` and the commands that follow it exactly as a reader would type
 /// them. `cargo xtask test` runs the same test with the debug binary in place of cargo.
 fn documents() -> Result<()> {
-    let test = "documentation::every_command_works_as_written";
     let selection = ["test", "--workspace", "--test", "klamm"];
     command::execute(command::cargo().args(selection).arg("--no-run"))?;
     let _ports = lock::acquire(lock::DEFAULT_PORTS)?;
-    let arguments = [&selection[..], &["--", "--exact", test]].concat();
+    let arguments = [&selection[..], &["--", "--exact", README_TEST]].concat();
     command::run_with("cargo", &arguments, &[("KLAMM_TEST_CARGO", "real")])
 }

@@ -133,8 +133,9 @@ fn start_if_supported(cluster: &mut FaultyCluster, wrapper: &str) -> bool {
     if is_supported {
         cluster.start_all(wrapper);
     } else {
-        // The test harness would hide the output of `eprintln!`.
         let message = format!("skipped a runbook of {DOCUMENT}, because this host cannot inject its fault: {printed}");
+        assert!(std::env::var_os("KLAMM_REQUIRE_FAULTS").is_none(), "{message}");
+        // The test harness would hide the output of `eprintln!`.
         std::io::stderr().write_all(message.as_bytes()).unwrap();
     }
     is_supported
