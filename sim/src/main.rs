@@ -35,7 +35,7 @@ struct Arguments {
     /// Turn these features of the operator runs off
     #[arg(long, value_name = "FEATURE,...", value_delimiter = ',')]
     without: Vec<Feature>,
-    /// Exit with 2 if a seed takes more real time than this; raise it for a debugger
+    /// Exit with 2 if a seed takes more real time than this, not counting waits for a CPU; raise it for a debugger
     #[arg(long, value_name = "SECONDS", default_value_t = 900, value_parser = clap::value_parser!(u32).range(1..))]
     seed_timeout: u32,
     /// Print a trace; set KLAMM_LOG=debug to include the nodes' logs
