@@ -91,7 +91,7 @@ impl RegistryLocator {
             Discovery::Brokers(brokers) => brokers,
         };
         let cluster_id = brokers.admin.describe_cluster(false).await?.cluster_id;
-        let mut reason = "no broker serves one".to_owned();
+        let mut reason = "no broker sets klamm.schema.registry.listeners".to_owned();
         for url in brokers.urls.iter().take(ATTEMPTS_MAX) {
             match self.try_listener(url, &cluster_id).await {
                 Ok(client) => return Ok(client),
@@ -103,7 +103,7 @@ impl RegistryLocator {
 
     async fn try_listener(&self, url: &str, cluster_id: &str) -> Result<RegistryClient, Failure> {
         if url.ends_with(":0") {
-            bail!("its port was chosen at startup");
+            bail!("its port was chosen at startup, and klamm dev has printed its URL");
         }
         let is_secured = self.security.sasl.is_some() || self.security.tls.is_some();
         let inherits = is_secured && (self.always_inherits() || is_protected(url));

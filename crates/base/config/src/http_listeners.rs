@@ -115,7 +115,7 @@ pub(crate) fn console_login_error(config: &NodeConfig) -> Option<ConfigError> {
     };
     Some(ConfigError::new(format!(
         "klamm.console.listeners needs a login, because {reason}. List the allowed users in klamm.console.users; they log in with \
-         their SCRAM passwords."
+         their SCRAM passwords. To run without the console, set klamm.console.listeners to an empty value."
     )))
 }
 

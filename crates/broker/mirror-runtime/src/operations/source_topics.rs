@@ -105,8 +105,8 @@ impl SourceTopics {
         let finished = observation.deleted.iter().filter(|entry| entry.state.is_stopped());
         let finished = finished.chain(observation.state.former_topics_of(observation.status.mirror.id));
         let copied: BTreeSet<&str> = existing.chain(finished).map(|entry| entry.name.as_str()).collect();
-        let message = "the source's topic has no copy; check klamm mirror status, copy a deleted topic again with resume and \
-                       --topics, or run update --exclude-topics";
+        let message = "the source's topic has no copy; if it is new, repeat the command in a few seconds; otherwise check klamm \
+                       mirror status, copy a deleted topic again with resume and --topics, or run update --exclude-topics";
         let missing = self.matching.iter().filter(|name| !copied.contains(name.as_str()));
         missing
             .map(|name| Finding::new(FindingKind::MissingTopic, message).for_topic(name))
