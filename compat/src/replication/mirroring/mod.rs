@@ -24,17 +24,18 @@ const TOPIC: &str = "copies";
 const DESTINATION_ID: &str = "q1Sh-9_ISia_zwGINzRvyQ";
 
 pub(crate) fn from_kafka(context: &CaseContext<'_>) -> Result<()> {
-    check(context, start_source(context.directory, Kafka)?)
+    check(context, start_source(context.directory, Kafka)?, &[])
 }
 
 pub(crate) fn from_klamm(context: &CaseContext<'_>) -> Result<()> {
-    check(context, start_source(context.directory, Klamm)?)?;
+    check(context, start_source(context.directory, Klamm)?, &[])?;
     failover::check(context)
 }
 
 pub(crate) fn from_zookeeper_mode(context: &CaseContext<'_>) -> Result<()> {
     let (_zookeeper, source) = zookeeper_migration::start_in_zookeeper_mode(context.directory)?;
-    check(context, source)
+    // Only this source has an authorizer.
+    check(context, source, &["access"])
 }
 
 fn start_source(directory: &Path, implementation: Implementation) -> Result<ReplicatedCluster> {
@@ -51,7 +52,7 @@ fn start_destination(directory: &Path) -> Result<ReplicatedCluster> {
     ReplicatedCluster::start(nodes.collect(), &[])
 }
 
-fn check(context: &CaseContext<'_>, mut source: ReplicatedCluster) -> Result<()> {
+fn check(context: &CaseContext<'_>, mut source: ReplicatedCluster, unproven: &[&str]) -> Result<()> {
     let mut destination = start_destination(context.directory)?;
     topics::create(&mut source)?;
     topics::raise_leader_epochs(&mut source, context.short_or_full(10, 50))?;
@@ -72,7 +73,7 @@ fn check(context: &CaseContext<'_>, mut source: ReplicatedCluster) -> Result<()>
     let groups = Group::consume_half(&source, &contents)?;
     run_mirror(&destination, "status main --wait")?;
     run_mirror(&destination, "verify main")?;
-    run_mirror(&destination, "promote main")?;
+    promote(&destination, unproven)?;
     drop(source);
 
     contents.compare(&destination).context("after the promotion")?;
@@ -84,6 +85,21 @@ fn check(context: &CaseContext<'_>, mut source: ReplicatedCluster) -> Result<()>
     topics::check_next_offsets(&destination)?;
     clients::check_new_transaction(&destination, &contents)?;
     destination.kill_and_compare()
+}
+
+/// Promotes the mirror, and checks that exactly these rows of the checklist are unproven.
+fn promote(destination: &ReplicatedCluster, unproven: &[&str]) -> Result<()> {
+    let output = klamm::tool(&destination.bootstrap().join(","), "mirror promote main").run()?;
+    let rows = output.stdout.lines().filter_map(|line| line.strip_suffix(" unproven"));
+    let code = if unproven.is_empty() { 0 } else { 2 };
+    ensure!(
+        output.code == Some(code) && rows.map(str::trim).eq(unproven.iter().copied()),
+        "promote exited with {:?}: {}{}",
+        output.code,
+        output.stdout,
+        output.stderr
+    );
+    Ok(())
 }
 
 fn run_mirror(destination: &ReplicatedCluster, line: &str) -> Result<()> {
