@@ -41,6 +41,7 @@ public final class Lane {
     public final List<Path> files = new CopyOnWriteArrayList<>();
     public final Set<Integer> metricsPorts = ConcurrentHashMap.newKeySet();
     public volatile String testClass = "";
+    public volatile String testMethod = "";
     private volatile PrintStream out, err;
     private volatile Object exit, halt;
 

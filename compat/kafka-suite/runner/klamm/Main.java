@@ -148,6 +148,7 @@ public final class Main {
         @Override
         public void executionStarted(TestIdentifier id) {
             startedAt = System.nanoTime();
+            if (method(id) != null) lane.testMethod = method(id);
         }
 
         @Override

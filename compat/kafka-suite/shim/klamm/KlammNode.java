@@ -119,6 +119,9 @@ public final class KlammNode {
                 settings.properties.putIfAbsent("group.consumer.assignment.interval.ms", "1000");
             if (lane.testClass.endsWith(".ShareGroupHeartbeatRequestTest"))
                 settings.properties.putIfAbsent("group.share.assignment.interval.ms", "1000");
+            if (lane.testClass.endsWith(".StreamsGroupHeartbeatRequestTest")
+                    && lane.testMethod.equals("testDynamicGroupConfig"))
+                settings.properties.putIfAbsent("group.streams.assignment.interval.ms", "0");
             Path file = Path.of(name + ".properties");
             log = Path.of(name + ".log");
             lane.files.addAll(List.of(file, log));
