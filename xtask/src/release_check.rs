@@ -109,7 +109,7 @@ enum Part {
     Threads,
     /// Long check: two hours of histories under random faults, and an hour of overload that must move no leader
     Soak,
-    /// Long check: build the packages for all architectures, and test them in containers and on Kubernetes
+    /// Long check: test the packages of all architectures in containers and on Kubernetes
     Packages,
     /// Long check: each fuzz target for five minutes
     Fuzz,
@@ -145,9 +145,9 @@ pub(crate) fn run(options: &Options) -> Result<()> {
             None
         }
     };
+    let packages = open_packages(parts, report.is_some())?;
     print_seed();
     let result = Steps::run(|steps| {
-        let packages = obtain_packages(steps, parts)?;
         let mut failed = Vec::new();
         // The parts are independent, so one run finds the failures of all of them.
         for part in parts {
@@ -182,29 +182,33 @@ fn find_report() -> Result<Result<ReleaseReport, String>> {
 }
 
 /// Returns the packages if one of the parts needs them. All parts of a run test the same ones.
-fn obtain_packages(steps: &mut Steps, parts: &[Part]) -> Result<Option<Packages>> {
+fn open_packages(parts: &[Part], is_recorded: bool) -> Result<Option<Packages>> {
     let has_other_node = std::env::var_os("KLAMM_COMPAT_BINARY").is_some();
     let are_needed = |part: &Part| part.tests_packages() || (part.tests_packaged_node() && !has_other_node);
-    let obtain = || Packages::obtain(steps, parts.contains(&Part::Packages));
-    parts.iter().any(are_needed).then(obtain).transpose()
+    if parts.contains(&Part::Packages) {
+        Packages::check_architectures()?;
+    }
+    let open = if is_recorded {
+        Packages::open_current
+    } else {
+        Packages::open
+    };
+    parts.iter().any(are_needed).then(open).transpose()
 }
 
 /// Prints the parts that have not passed for this commit and the packages in `target/dist`, in this run or any other.
-/// Fails if a repeated step has no cause, or if a run that `is_complete` leaves a default part.
+/// Fails if a repeated step has no cause, or if a run that `is_complete` leaves a default part or a long check that has started.
 fn review_report(report: &ReleaseReport, is_complete: bool) -> Result<()> {
     report.check_working_tree()?;
-    let packages = Packages::find_current().inspect_err(|e| eprintln!("== {e:#}")).ok();
+    let packages = Packages::open_current().inspect_err(|e| eprintln!("== {e:#}")).ok();
     let mut pending = Vec::new();
-    let mut long = Vec::new();
+    let mut omitted = Vec::new();
     for part in Part::value_variants() {
         let run = part.describe_run(test::FIXED_SEED, packages.as_ref());
-        if !report.pending_seeds(&run)?.is_empty() {
-            let list = if DEFAULT_PARTS.contains(part) {
-                &mut pending
-            } else {
-                &mut long
-            };
-            list.push(part.name());
+        if !DEFAULT_PARTS.contains(part) && !report.has_started(&run)? {
+            omitted.push(run.part);
+        } else if !report.pending_seeds(&run)?.is_empty() {
+            pending.push(run.part);
         }
     }
     if pending.is_empty() {
@@ -212,10 +216,10 @@ fn review_report(report: &ReleaseReport, is_complete: bool) -> Result<()> {
     } else {
         eprintln!("== parts that have not passed for this commit: {}", pending.join(","));
     }
-    if !long.is_empty() {
+    if !omitted.is_empty() {
         eprintln!(
-            "== long checks that have not passed for this commit: {}",
-            long.join(",")
+            "== long checks that have not run for this commit: {}",
+            omitted.join(",")
         );
     }
     let unexplained = report.unexplained_steps()?;
@@ -224,7 +228,8 @@ fn review_report(report: &ReleaseReport, is_complete: bool) -> Result<()> {
     }
     ensure!(
         !is_complete || pending.is_empty(),
-        "the commit has not passed; `cargo xtask release-check --resume` repeats the missing steps with their seeds"
+        "the commit has not passed; to repeat the missing steps, run `cargo xtask release-check --resume --only {}`",
+        pending.join(",")
     );
     ensure!(
         unexplained.is_empty(),

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
 use crate::steps::{Journal, Outcome};
-use crate::{command, target};
+use crate::{command, dist, target};
 
 #[derive(Clone)]
 pub(crate) struct ReleaseReport {
@@ -75,6 +75,10 @@ impl ReleaseReport {
         }
         latest.retain(|_, has_passed| !*has_passed);
         Ok(latest.into_keys().collect())
+    }
+
+    pub(crate) fn has_started(&self, run: &PartRun) -> Result<bool> {
+        Ok(self.read()?.iter().any(|entry| run.has_subject_of(entry)))
     }
 
     /// Returns the journal for a run of a part. Unless it `resumes`, the run repeats every step.
@@ -178,18 +182,30 @@ pub(crate) struct PartJournal {
     earlier: BTreeMap<String, bool>,
 }
 
+impl PartJournal {
+    fn check_inputs(&self) -> Result<()> {
+        if let Some(packages) = &self.run.packages {
+            ensure!(
+                dist::hash_packages()? == *packages,
+                "the packages have changed since the check started; continue with --resume"
+            );
+        }
+        self.report.check_working_tree()
+    }
+}
+
 impl Journal for PartJournal {
     fn has_passed(&self, step: &str) -> bool {
         self.earlier.get(step) == Some(&true)
     }
 
     fn record_start(&self, step: &str) -> Result<()> {
-        self.report.check_working_tree()?;
+        self.check_inputs()?;
         self.report.record_step(&self.run, step, None)
     }
 
     fn record(&self, step: &str, has_passed: bool) -> Result<()> {
-        let unchanged = self.report.check_working_tree();
+        let unchanged = self.check_inputs();
         self.report
             .record_step(&self.run, step, Some(has_passed && unchanged.is_ok()))?;
         unchanged
@@ -253,6 +269,7 @@ mod tests {
             (run("cases", 1), false),
         ] {
             assert_eq!(report.pending_seeds(&run).unwrap().is_empty(), has_passed);
+            assert_eq!(report.has_started(&run).unwrap(), has_passed);
             assert_eq!(report.journal(&run, true).unwrap().has_passed("tls"), has_passed);
         }
         fs::remove_file(&report.path).unwrap();

@@ -27,7 +27,7 @@ use self::archive::ReleaseTree;
 pub(crate) use self::binary::Architecture;
 use self::binary::Binary;
 pub(crate) use self::image::unpack as unpack_image;
-pub(crate) use self::packages::{Packages, packaged_architectures};
+pub(crate) use self::packages::{Packages, hash_packages, packaged_architectures};
 pub(crate) use self::toolchain::Toolchain;
 use crate::steps::Steps;
 use crate::{command, lock, root, target};
@@ -37,7 +37,7 @@ const CHECKSUMS: &str = "SHA256SUMS";
 /// The name of the directory for intermediate files, and of its lock.
 const STAGING: &str = "dist-staging";
 
-#[derive(clap::Args, Default)]
+#[derive(clap::Args)]
 pub(crate) struct Options {
     /// Package this binary instead of building one; repeat the option for a second architecture
     #[arg(long, value_name = "FILE", conflicts_with = "arch")]
@@ -114,7 +114,8 @@ fn run_steps(steps: &mut Steps, options: &Options) -> Result<()> {
             describe_commit()? == release.commit,
             "the checkout has changed during the build; run it again"
         );
-        release.finish()
+        release.finish()?;
+        packages::record_origin(options.binary.is_empty().then_some(&release.commit))
     })
 }
 
