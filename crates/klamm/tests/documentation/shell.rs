@@ -98,10 +98,12 @@ impl Sandbox {
             return;
         }
         let port = self.port;
+        // The node of another test may have the default port, and the tools cannot discover a dynamic one.
+        let registry_port = self.adapt("--schema-registry-port 8081");
         let script = format!(
             "#!/bin/sh\n\
              case \"$*\" in\n\
-             \"xtask dev\"*) shift; exec \"$KLAMM_BIN\" \"$@\" --listen localhost:{port};;\n\
+             \"xtask dev\"*) shift; exec \"$KLAMM_BIN\" \"$@\" --listen localhost:{port} {registry_port};;\n\
              *) echo \"no stand-in for cargo $*\" >&2; exit 1;;\n\
              esac\n"
         );
