@@ -103,7 +103,7 @@ impl RegistryLocator {
 
     async fn try_listener(&self, url: &str, cluster_id: &str) -> Result<RegistryClient, Failure> {
         if url.ends_with(":0") {
-            bail!("its port was chosen at startup, and klamm dev has printed its URL");
+            bail!("its port was chosen at startup; a development node prints its URL then");
         }
         let is_secured = self.security.sasl.is_some() || self.security.tls.is_some();
         let inherits = is_secured && (self.always_inherits() || is_protected(url));
