@@ -232,3 +232,18 @@ fn every_record_of_a_compressed_legacy_message_has_a_page() {
         assert_eq!(status(offset), 200, "offset {offset}");
     }
 }
+
+/// Compaction in Kafka 3.x can remove the end of a log, but a leader that swaps a segment can also return no records.
+#[test]
+fn offsets_for_which_the_leader_returns_no_records_are_reported() {
+    let mut console = ConsoleNode::start("");
+    console.run("topics --create --topic t");
+    console.produce((0..3).map(|n| record("t", 0, now(), "key", n.to_string())));
+    let node = &mut console.cluster.nodes[0];
+    node.stop();
+    std::fs::write(node.data.join("t-0/00000000000000000010.log"), []).unwrap();
+    node.start();
+    let page = console.get("/topics/t/messages");
+    page.check(200, &["returned no records for offsets 3 to 9"]);
+    assert_eq!(page.rows().len(), 3);
+}

@@ -1,9 +1,12 @@
 //! Tests sources with the quotas, limits and settings of managed services and other vendors.
 
-use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 
 use klamm_io::Io;
-use klamm_protocol::ApiKey;
+use klamm_protocol::header::decode_response_header;
+use klamm_protocol::messages::{FetchRequest, FetchResponse};
+use klamm_protocol::{ApiKey, Decoder, Message};
 use klamm_testkit::CLUSTER_ID;
 use klamm_types::ErrorCode;
 
@@ -62,6 +65,53 @@ fn redpandas_unlimited_tombstone_retention_is_translated_and_tiering_is_named() 
         .node
         .run_tool("configs --describe --topic orders")
         .assert_contains("delete.retention.ms=3153600000000");
+}
+
+/// Release 0.4.0 returns no records while it swaps a segment.
+#[test]
+fn empty_responses_of_a_compacted_source_skip_no_record() {
+    let source = Site::unformatted();
+    let withheld = Arc::new(AtomicUsize::new(0));
+    let count = withheld.clone();
+    let proxy = Proxy::start(source.node.port, move |api, response| {
+        if api == ApiKey::Fetch as i16 && count.load(Ordering::SeqCst) < 20 && remove_records(response) {
+            count.fetch_add(1, Ordering::SeqCst);
+        }
+    });
+    let listeners = format!("advertised.listeners=PLAINTEXT://127.0.0.1:{}\n", proxy.port);
+    let source = source.start(CLUSTER_ID, &listeners);
+    let destination = Site::start_destination("");
+    source.create_topics(&["keys"]);
+    source.append("keys", 0..10);
+    source
+        .node
+        .run_tool("configs --alter --topic keys --add-config cleanup.policy=compact");
+    destination.mirror(&format!("create main --source 127.0.0.1:{}", proxy.port), 0);
+    destination.await_end_offset("keys", 10);
+    assert_eq!(withheld.load(Ordering::SeqCst), 20);
+    assert_eq!(destination.read("keys", 10), source.read("keys", 10));
+}
+
+/// Removes the records from a Fetch response. Returns whether it had any.
+fn remove_records(frame: &mut Vec<u8>) -> bool {
+    let version = *FetchRequest::VALID_VERSIONS.end();
+    let mut decoder = Decoder::new(frame);
+    let header = decode_response_header(&mut decoder, ApiKey::Fetch, version).unwrap();
+    let mut response = FetchResponse::decode(&mut decoder, version).unwrap();
+    let mut had_records = false;
+    for partition in response.responses.iter_mut().flat_map(|topic| &mut topic.partitions) {
+        had_records |= partition
+            .records
+            .take()
+            .is_some_and(|records| !records.bytes().is_empty());
+    }
+    *frame = [
+        &header.correlation_id.to_be_bytes()[..],
+        &[0],
+        &response.to_bytes(version).unwrap(),
+    ]
+    .concat();
+    had_records
 }
 
 #[test]

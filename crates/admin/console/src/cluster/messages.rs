@@ -55,6 +55,8 @@ struct Reader<'a> {
     encoded_bytes_left: usize,
     deadline: Monotonic,
     records_read: u64,
+    /// The offsets for which a leader has returned no records.
+    unread: ByPartition<std::ops::Range<i64>>,
 }
 
 struct Cursor {
@@ -131,6 +133,7 @@ impl Cluster {
             message.decode(&mut reader.decoder, LIST_LIMITS).await;
         }
         page.has_dropped_messages = search.is_download && reader.encoded_bytes_left == 0;
+        page.failures.extend(reader.describe_unread());
         (page.records_read, page.undecoded) = (reader.records_read, reader.undecoded);
         Ok(page)
     }
@@ -173,7 +176,11 @@ impl Cluster {
         let mut found = None;
         if let Some(mut cursor) = cursor.filter(|cursor| cursor.next == offset) {
             cursor.bounds.end = offset + 1;
-            Reader::new(self, topic, &search, limits).fill(&mut cursor).await?;
+            let mut reader = Reader::new(self, topic, &search, limits);
+            reader.fill(&mut cursor).await?;
+            if let Some((_, failure)) = reader.describe_unread().next() {
+                return Err(failure);
+            }
             found = cursor.ready.pop_front();
         }
         found.ok_or_else(|| {
@@ -301,7 +308,19 @@ impl<'a> Reader<'a> {
             encoded_bytes_left: PAGE_BYTES_MAX,
             deadline: cluster.io.clock.monotonic().plus(search.time_limit),
             records_read: 0,
+            unread: ByPartition::new(),
         }
+    }
+
+    fn describe_unread(&self) -> impl Iterator<Item = (i32, Failure)> {
+        self.unread.iter().map(|(partition, offsets)| {
+            let reason = format!(
+                "Its leader returned no records for offsets {} to {}. Try again. If this remains, compaction has removed them.",
+                offsets.start,
+                offsets.end - 1
+            );
+            (*partition, Failure::unavailable(reason))
+        })
     }
 
     fn is_exhausted(&self) -> bool {
@@ -386,14 +405,18 @@ impl<'a> Reader<'a> {
                 break;
             }
         }
-        // If the fetch made no progress, skip to the end offset of this isolation level, because compaction may have
-        // removed all remaining records.
+        if let Some(covered) = covered.filter(|(_, end)| *end > offset) {
+            return Ok(covered);
+        }
+        // Continue with the other offsets, because compaction may have removed these. The page reports them as unread.
         let end = if is_stable {
             cursor.last_stable_offset.min(range.end)
         } else {
             range.end
         };
-        Ok(covered.filter(|(_, end)| *end > offset).unwrap_or((offset, end)))
+        let unread = self.unread.entry(cursor.partition).or_insert(offset..end);
+        *unread = unread.start.min(offset)..unread.end.max(end);
+        Ok((offset, end))
     }
 
     async fn fetch(&self, cursor: &Cursor, offset: i64, isolation: IsolationLevel) -> Result<PartitionData, Failure> {

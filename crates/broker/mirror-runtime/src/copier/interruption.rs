@@ -5,7 +5,7 @@ use klamm_log::LogError;
 use klamm_mirror::FailureKind;
 use klamm_mirror::batch::InvalidBatch;
 use klamm_replica::PartitionError;
-use klamm_types::ErrorCode;
+use klamm_types::{ErrorCode, Offset};
 
 pub(super) type Result<T> = std::result::Result<T, Interruption>;
 
@@ -17,6 +17,16 @@ pub(super) enum Interruption {
     Suspect(FailureKind, String),
     /// The failure is stored, and only the operator can resume the partition.
     Fail(FailureKind, String),
+}
+
+impl Interruption {
+    /// Reports an empty fetch below the source's high watermark, which proves nothing about the offset.
+    pub(super) fn no_records(offset: Offset) -> Self {
+        Self::Retry(format!(
+            "the source returns no records at offset {offset}; check its disk and its remote storage. If compaction has removed \
+             the end of the partition, produce one more record to it"
+        ))
+    }
 }
 
 impl From<ClientError> for Interruption {

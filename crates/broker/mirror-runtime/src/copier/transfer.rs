@@ -1,7 +1,7 @@
 //! Copies records from a validated source leader, until any request or append fails.
 //!
 //! While the partition lags, its next fetch is in flight during each append. An offset is skipped only if the source has
-//! returned a later batch for it, it precedes the start of the copy, or a gap is stored.
+//! returned a later batch for it, it precedes the start of the copy, or the source has deleted it and a gap is stored.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -141,17 +141,12 @@ impl<'a> Transfer<'a> {
 
     /// Reads the batch headers of a response, and moves the position past its batches.
     async fn advance_position(&mut self, fetched: &Fetched) -> Result<FetchedBatches> {
-        let Position {
-            next,
-            source_start,
-            source_end,
-            ..
-        } = self.position;
+        let Position { next, source_start, .. } = self.position;
         let bytes = match &fetched.data.records {
             Some(Records::Bytes(bytes)) => bytes.clone(),
             _ => Bytes::new(),
         };
-        let mut batches = FetchedBatches::parse(&bytes, next)?;
+        let batches = FetchedBatches::parse(&bytes, next)?;
         let high_watermark = Offset(fetched.data.high_watermark);
         let empty_responses = std::mem::take(&mut self.empty_responses);
         if !batches.bytes.is_empty() {
@@ -163,19 +158,11 @@ impl<'a> Transfer<'a> {
                 "the source's high watermark has decreased".to_owned(),
             ));
         } else if high_watermark > next {
-            // An empty response can also mean a slow remote read, which Apache Kafka rules out only for a compacted topic.
-            let is_compacted = self.copy.led.leader.log()?.tombstone_retention_ms.is_some();
-            if is_compacted && empty_responses >= COMPACTED_EMPTY_RESPONSES && high_watermark == source_end {
-                self.copy.store_gap(self.copy.end).await?;
-                batches.next_offset = high_watermark;
-                batches.has_holes = true;
-            } else if empty_responses < EMPTY_RESPONSES_MAX {
-                self.empty_responses = empty_responses + 1;
-            } else {
-                return Err(Interruption::Retry(format!(
-                    "the source returns no records for offsets {next} to {high_watermark}; check its remote storage"
-                )));
+            // The source may be reading remote storage or swapping a segment, so only a later batch proves a hole.
+            if empty_responses == EMPTY_RESPONSES_MAX {
+                return Err(Interruption::no_records(next));
             }
+            self.empty_responses = empty_responses + 1;
         }
         self.position.next = batches.next_offset;
         self.position.source_start = source_start.max(Offset(fetched.data.log_start_offset));
@@ -293,6 +280,5 @@ const FETCH_WAIT_MS: i32 = 500;
 const IDLE_PROGRESS_INTERVAL_MIN: Duration = Duration::from_secs(10);
 const IDLE_PROGRESS_INTERVAL_MAX: Duration = Duration::from_secs(3600);
 const EMPTY_RESPONSES_MAX: u32 = 5;
-const COMPACTED_EMPTY_RESPONSES: u32 = 3;
 /// The assumed minimum time to delete a topic, create it again, and fill it past the end of the copy.
 const RECREATION_MS_MIN: u64 = 1100;

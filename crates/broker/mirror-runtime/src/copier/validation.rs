@@ -124,7 +124,8 @@ impl Validation<'_> {
             fetched => fetched?,
         };
         let header = BatchHeader::parse(fetched_bytes(&fetched.data)).map_err(InvalidBatch::from)?;
-        Ok(header.is_some_and(|header| header.base_offset() == offset && header.is_transactional()))
+        let header = header.ok_or_else(|| Interruption::no_records(offset))?;
+        Ok(header.base_offset() == offset && header.is_transactional())
     }
 
     async fn judge_last_batch(&self) -> Result<Verdict> {
