@@ -66,6 +66,10 @@ impl ErrorResponse<'_> {
             let value = match request_struct {
                 _ if is_error_code(field) => Some(error_code_expression(field, self.response.versions)),
                 _ if field.is_error_message => Some("Some(error.default_message().to_owned())".to_owned()),
+                // For null, a client reports the message of the error code. The field's default would be an empty message.
+                _ if field.name == "ErrorMessage" && field.is_nullable() && field.default.is_none() => {
+                    Some(null_expression(field, self.response.versions))
+                }
                 Some(request_struct) if !field.per.is_empty() => Some(self.map_array(field, request_struct, source)?),
                 Some(request_struct) if source != "self" => copy_expression(field, request_struct, source),
                 _ => None,
@@ -156,6 +160,14 @@ fn error_code_expression(field: &Field, known: Versions) -> String {
     match field.versions.condition(known) {
         Some(condition) if !field.ignorable => format!("if {condition} {{ error.0 }} else {{ 0 }}"),
         _ => "error.0".to_owned(),
+    }
+}
+
+/// Returns an expression that yields null in the versions that can encode it, and otherwise the field's default.
+fn null_expression(field: &Field, known: Versions) -> String {
+    match field.versions.condition(known) {
+        Some(condition) if !field.ignorable => format!("if {condition} {{ None }} else {{ Some(String::new()) }}"),
+        _ => "None".to_owned(),
     }
 }
 

@@ -50,6 +50,7 @@ impl ErrorResponder for AddRaftVoterRequest {
     fn error_response(&self, version: i16, error: ErrorCode) -> Self::Response {
         super::add_raft_voter_response::AddRaftVoterResponse {
             error_code: error.0,
+            error_message: None,
             ..Default::default()
         }
     }

@@ -35,6 +35,7 @@ impl ErrorResponder for AlterClientQuotasRequest {
                 .iter()
                 .map(|item| super::alter_client_quotas_response::EntryData {
                     error_code: error.0,
+                    error_message: None,
                     entity: item
                         .entity
                         .iter()

@@ -35,6 +35,7 @@ impl ErrorResponder for AlterConfigsRequest {
                 .iter()
                 .map(|item| super::alter_configs_response::AlterConfigsResourceResponse {
                     error_code: error.0,
+                    error_message: None,
                     resource_type: item.resource_type,
                     resource_name: item.resource_name.clone(),
                     ..Default::default()

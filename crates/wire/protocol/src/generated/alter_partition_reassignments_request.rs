@@ -44,6 +44,7 @@ impl ErrorResponder for AlterPartitionReassignmentsRequest {
     fn error_response(&self, version: i16, error: ErrorCode) -> Self::Response {
         super::alter_partition_reassignments_response::AlterPartitionReassignmentsResponse {
             error_code: error.0,
+            error_message: None,
             responses: self
                 .topics
                 .iter()
@@ -57,6 +58,7 @@ impl ErrorResponder for AlterPartitionReassignmentsRequest {
                                 |item| super::alter_partition_reassignments_response::ReassignablePartitionResponse {
                                     partition_index: item.partition_index,
                                     error_code: error.0,
+                                    error_message: None,
                                     ..Default::default()
                                 },
                             )

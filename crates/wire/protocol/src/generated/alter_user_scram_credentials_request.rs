@@ -38,6 +38,7 @@ impl ErrorResponder for AlterUserScramCredentialsRequest {
                     |item| super::alter_user_scram_credentials_response::AlterUserScramCredentialsResult {
                         user: item.name.clone(),
                         error_code: error.0,
+                        error_message: None,
                         ..Default::default()
                     },
                 )
@@ -45,6 +46,7 @@ impl ErrorResponder for AlterUserScramCredentialsRequest {
                     super::alter_user_scram_credentials_response::AlterUserScramCredentialsResult {
                         user: item.name.clone(),
                         error_code: error.0,
+                        error_message: None,
                         ..Default::default()
                     }
                 }))

@@ -34,6 +34,7 @@ impl ErrorResponder for ControllerRegistrationRequest {
     fn error_response(&self, version: i16, error: ErrorCode) -> Self::Response {
         super::controller_registration_response::ControllerRegistrationResponse {
             error_code: error.0,
+            error_message: None,
             ..Default::default()
         }
     }

@@ -34,6 +34,7 @@ impl ErrorResponder for CreateAclsRequest {
                 .iter()
                 .map(|item| super::create_acls_response::AclCreationResult {
                     error_code: error.0,
+                    error_message: None,
                     ..Default::default()
                 })
                 .collect(),

@@ -48,6 +48,7 @@ impl ErrorResponder for CreateTopicsRequest {
                 .map(|item| super::create_topics_response::CreatableTopicResult {
                     name: item.name.clone(),
                     error_code: error.0,
+                    error_message: None,
                     num_partitions: item.num_partitions,
                     replication_factor: item.replication_factor,
                     ..Default::default()

@@ -34,6 +34,7 @@ impl ErrorResponder for DeleteAclsRequest {
                 .iter()
                 .map(|item| super::delete_acls_response::DeleteAclsFilterResult {
                     error_code: error.0,
+                    error_message: None,
                     ..Default::default()
                 })
                 .collect(),

@@ -51,6 +51,7 @@ impl ErrorResponder for DescribeAclsRequest {
     fn error_response(&self, version: i16, error: ErrorCode) -> Self::Response {
         super::describe_acls_response::DescribeAclsResponse {
             error_code: error.0,
+            error_message: None,
             ..Default::default()
         }
     }

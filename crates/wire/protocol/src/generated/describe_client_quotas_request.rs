@@ -31,6 +31,7 @@ impl ErrorResponder for DescribeClientQuotasRequest {
     fn error_response(&self, version: i16, error: ErrorCode) -> Self::Response {
         super::describe_client_quotas_response::DescribeClientQuotasResponse {
             error_code: error.0,
+            error_message: None,
             ..Default::default()
         }
     }

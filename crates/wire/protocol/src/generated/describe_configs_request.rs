@@ -37,6 +37,7 @@ impl ErrorResponder for DescribeConfigsRequest {
                 .iter()
                 .map(|item| super::describe_configs_response::DescribeConfigsResult {
                     error_code: error.0,
+                    error_message: None,
                     resource_type: item.resource_type,
                     resource_name: item.resource_name.clone(),
                     ..Default::default()

@@ -30,6 +30,7 @@ impl ErrorResponder for DescribeQuorumRequest {
     fn error_response(&self, version: i16, error: ErrorCode) -> Self::Response {
         super::describe_quorum_response::DescribeQuorumResponse {
             error_code: error.0,
+            error_message: None,
             ..Default::default()
         }
     }

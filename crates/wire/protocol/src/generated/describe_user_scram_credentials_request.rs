@@ -39,6 +39,7 @@ impl ErrorResponder for DescribeUserScramCredentialsRequest {
     fn error_response(&self, version: i16, error: ErrorCode) -> Self::Response {
         super::describe_user_scram_credentials_response::DescribeUserScramCredentialsResponse {
             error_code: error.0,
+            error_message: None,
             ..Default::default()
         }
     }

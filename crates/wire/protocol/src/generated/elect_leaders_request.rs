@@ -56,6 +56,7 @@ impl ErrorResponder for ElectLeadersRequest {
                         .map(|item| super::elect_leaders_response::PartitionResult {
                             partition_id: *item,
                             error_code: error.0,
+                            error_message: None,
                             ..Default::default()
                         })
                         .collect(),

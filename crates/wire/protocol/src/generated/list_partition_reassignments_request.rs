@@ -41,6 +41,7 @@ impl ErrorResponder for ListPartitionReassignmentsRequest {
     fn error_response(&self, version: i16, error: ErrorCode) -> Self::Response {
         super::list_partition_reassignments_response::ListPartitionReassignmentsResponse {
             error_code: error.0,
+            error_message: None,
             ..Default::default()
         }
     }

@@ -43,6 +43,7 @@ impl ErrorResponder for RemoveRaftVoterRequest {
     fn error_response(&self, version: i16, error: ErrorCode) -> Self::Response {
         super::remove_raft_voter_response::RemoveRaftVoterResponse {
             error_code: error.0,
+            error_message: None,
             ..Default::default()
         }
     }

@@ -31,6 +31,7 @@ impl ErrorResponder for SaslAuthenticateRequest {
     fn error_response(&self, version: i16, error: ErrorCode) -> Self::Response {
         super::sasl_authenticate_response::SaslAuthenticateResponse {
             error_code: error.0,
+            error_message: None,
             ..Default::default()
         }
     }

@@ -30,6 +30,7 @@ impl ErrorResponder for UnregisterBrokerRequest {
     fn error_response(&self, version: i16, error: ErrorCode) -> Self::Response {
         super::unregister_broker_response::UnregisterBrokerResponse {
             error_code: error.0,
+            error_message: None,
             ..Default::default()
         }
     }

@@ -30,6 +30,7 @@ impl ErrorResponder for UnregisterControllerRequest {
     fn error_response(&self, version: i16, error: ErrorCode) -> Self::Response {
         super::unregister_controller_response::UnregisterControllerResponse {
             error_code: error.0,
+            error_message: None,
             ..Default::default()
         }
     }

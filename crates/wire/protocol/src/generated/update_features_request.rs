@@ -44,6 +44,7 @@ impl ErrorResponder for UpdateFeaturesRequest {
     fn error_response(&self, version: i16, error: ErrorCode) -> Self::Response {
         super::update_features_response::UpdateFeaturesResponse {
             error_code: error.0,
+            error_message: None,
             ..Default::default()
         }
     }

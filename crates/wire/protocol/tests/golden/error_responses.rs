@@ -50,3 +50,14 @@ fn share_group_state_error_responses_include_a_message() {
         InitializeShareGroupState ReadShareGroupState WriteShareGroupState DeleteShareGroupState ReadShareGroupStateSummary
     }
 }
+
+/// The Java client replaces a null message with that of the error code, but reports an empty one as it is.
+#[test]
+fn error_responses_have_no_empty_message() {
+    check_all! { "\"errorCode\":31,\"errorMessage\":null" in
+        CreateTopics CreatePartitions AlterConfigs IncrementalAlterConfigs ElectLeaders DescribeConfigs
+        AlterPartitionReassignments ListPartitionReassignments DescribeQuorum UpdateFeatures UnregisterBroker
+        UnregisterController AddRaftVoter RemoveRaftVoter CreateAcls DeleteAcls DescribeAcls AlterClientQuotas
+        DescribeClientQuotas AlterUserScramCredentials DescribeUserScramCredentials
+    }
+}
