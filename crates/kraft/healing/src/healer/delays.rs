@@ -28,6 +28,8 @@ struct DelayHistory {
     unchanged_checks: u64,
     /// The number of such checks that the size of the missing records explains.
     transfer_checks: u64,
+    /// The number of times that TCP may have to double its window for those records, on a new or idle connection.
+    slow_start_round_trips: u32,
     blocks_commits: bool,
     /// Rises while the follower alone delays commits, and decays otherwise.
     score: u64,
@@ -73,8 +75,7 @@ impl DelayDetector {
                 .filter(|sample| sample.replica == replica)
                 .copied()
                 .collect();
-            history.latency_checks = to_checks(ROUND_TRIPS_PER_COMMIT_MAX * timing.round_trip);
-            history.record_positions(&own, checks);
+            history.record_positions(&own, checks, timing.round_trip);
             if history.remaining_checks > 0 {
                 history.update_exclusion(self.now, timing.overdue, checks);
             } else {
@@ -102,7 +103,7 @@ impl DelayDetector {
 }
 
 impl DelayHistory {
-    fn record_positions(&mut self, samples: &[LagSample], checks: u64) {
+    fn record_positions(&mut self, samples: &[LagSample], checks: u64, round_trip: Duration) {
         let positions: BTreeSet<_> = samples.iter().map(|sample| sample.position).collect();
         if !self.positions.is_empty() && self.positions.is_subset(&positions) {
             self.unchanged_checks += checks;
@@ -110,7 +111,9 @@ impl DelayHistory {
             let bytes: u64 = samples.iter().map(|sample| sample.bytes + PARTITION_COST_BYTES).sum();
             self.unchanged_checks = 0;
             self.transfer_checks = bytes / BYTES_PER_CHECK_MIN;
+            self.slow_start_round_trips = (bytes / INITIAL_WINDOW_BYTES + 1).ilog2();
         }
+        self.latency_checks = to_checks((ROUND_TRIPS_PER_COMMIT_MAX + self.slow_start_round_trips) * round_trip);
         self.positions = positions;
         self.blocks_commits = samples.iter().any(|sample| sample.blocks_commits);
     }
@@ -164,6 +167,8 @@ pub(super) const fn to_checks(duration: Duration) -> u64 {
 
 /// A record can wait for the previous response's round trip, needs its own, and one more if TCP's window is still small.
 const ROUND_TRIPS_PER_COMMIT_MAX: u32 = 3;
+/// TCP's initial window of ten packets (RFC 6928).
+const INITIAL_WINDOW_BYTES: u64 = 14_600;
 /// The limit on the average number of partitions that a check samples, each under its lock.
 const PARTITIONS_PER_CHECK_MAX: u64 = 500;
 /// One delayed check outweighs this many prompt ones.
@@ -299,6 +304,21 @@ mod tests {
                 is_excluded,
                 "{round_trip_ms} ms"
             );
+        }
+    }
+
+    /// A new connection starts with a window of ten packets, and doubles it in each round trip.
+    #[test]
+    fn tcp_slow_start_on_a_long_link_excludes_no_follower() {
+        let mut detector = DelayDetector::default();
+        let timings = BTreeMap::from([(NodeId(2), timing(1, 300))]);
+        for check in 0..1000 {
+            let sample = LagSample {
+                position: (Uuid::ZERO, PartitionId(0), Offset(check / 8)),
+                bytes: 200_000,
+                ..LAG
+            };
+            assert!(detector.check(&[sample], &timings, 10).is_empty());
         }
     }
 }
