@@ -6,8 +6,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use crate::{
-    AddressPolicy, Clock, Disk, DiskThreads, Metrics, Net, NetworkThreads, OsRandom, ProcessEnvironment, Random,
-    RealDisk, SystemClock, Tasks,
+    AddressPolicy, Clock, Disk, DiskThreads, MemoryUsage, Metrics, Net, NetworkThreads, OsRandom, ProcessEnvironment,
+    Random, RealDisk, SystemClock, Tasks,
 };
 
 /// The I/O environment of one node. Clones share the same environment.
@@ -24,6 +24,7 @@ pub struct Io {
     pub environment: ProcessEnvironment,
     /// The memory limit of the process's cgroup at startup, in bytes. `None` if there is no limit.
     pub memory_limit: Option<u64>,
+    pub memory_usage: MemoryUsage,
     /// The number of cores for which the node sizes its threads. It is at least 1, and a constant in a simulation.
     pub cpu_count: usize,
 }
@@ -46,7 +47,14 @@ impl Io {
             cpu_count: crate::real::cpu_count::detect(&environment)?,
             environment,
             memory_limit: crate::platform::memory_limit(),
+            memory_usage: MemoryUsage::Real,
         })
+    }
+
+    /// Returns whether the process uses at least `percent` of its memory limit. Returns `false` if it has no limit.
+    pub fn uses_memory_share(&self, percent: u64) -> bool {
+        let is_reached = |limit: u64| self.memory_usage.bytes() >= Some(limit / 100 * percent);
+        self.memory_limit.is_some_and(is_reached)
     }
 
     /// Logs a warning if the file descriptor limit has reduced `cpu_count`.

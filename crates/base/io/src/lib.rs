@@ -13,6 +13,7 @@ pub mod gssapi;
 mod idle_clock;
 mod log_rate_limiter;
 mod memory_file;
+mod memory_usage;
 pub mod metrics;
 pub mod net;
 mod network_threads;
@@ -49,6 +50,7 @@ pub use disk_threads::DiskThreads;
 pub use idle_clock::IdleTime;
 pub use log_rate_limiter::LogRateLimiter;
 pub use memory_file::MemoryFile;
+pub use memory_usage::MemoryUsage;
 pub use metrics::Metrics;
 pub use net::{
     AcceptedConnection, AddressPolicy, ConnectOptions, FileReadError, ListenOptions, Listener, Net, Part, Progress,

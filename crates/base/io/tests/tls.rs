@@ -182,28 +182,6 @@ fn tls_works_on_the_simulated_network() {
 }
 
 #[test]
-fn read_now_returns_available_bytes_without_waiting() {
-    let io = Io::real(1).unwrap();
-    let reading = async {
-        let (mut client, mut server) = pair(&io, &configs(&rustls::version::TLS13)).await;
-        let mut space = [0; 10];
-        assert_eq!(server.read_now(&mut space), 0);
-        client.send(&[Part::Bytes(&pattern(25))]).await.unwrap();
-        server.readable().await.unwrap();
-        // Decrypted bytes that do not fit in the reader's buffer are kept, and the stream is immediately readable again.
-        let mut read = Vec::new();
-        while read.len() < 25 {
-            server.readable().await.unwrap();
-            let count = server.read_now(&mut space);
-            read.extend_from_slice(&space[..count]);
-        }
-        assert_eq!(read, pattern(25));
-        assert_eq!(server.read_now(&mut space), 0);
-    };
-    block_on(reading).unwrap();
-}
-
-#[test]
 fn a_peer_that_does_not_use_tls_is_rejected() {
     let io = Io::real(1).unwrap();
     let check = async |sent: &[u8], expected: ErrorKind| {

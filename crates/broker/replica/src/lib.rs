@@ -71,10 +71,10 @@ pub use metadata_state::DirectoryAssignment;
 pub use mirror_state::MirrorStateReader;
 pub use moves::{DirectoryMoves, MoveError, MovingReplica};
 pub use partition::{
-    Append, AppendResult, AppendResults, Commit, FetchClock, FetchEffect, FetchPosition, FetchResult, Follower,
-    FollowerStep, IdleFetch, Isolation, IsrChange, IsrProposal, Leader, Lease, LogEnds, MirrorLeader, MirrorLog,
-    OffsetQuery, Partition, PartitionConfig, PartitionError, PendingWrite, Read, ReadFrom, ReadRequest, ReplicaFetch,
-    ReplicaStatus, ReplicaView, Submission, TieredReplica, Traffic, TrafficCounters,
+    Append, AppendResult, Commit, FetchClock, FetchEffect, FetchPosition, FetchResult, Follower, FollowerStep,
+    IdleFetch, Isolation, IsrChange, IsrProposal, Leader, Lease, LogEnds, MirrorLeader, MirrorLog, OffsetQuery,
+    Partition, PartitionConfig, PartitionError, PendingWrite, Read, ReadFrom, ReadRequest, ReplicaFetch, ReplicaStatus,
+    ReplicaView, Submission, TieredReplica, Traffic, TrafficCounters,
 };
 pub use readiness::{Leadership, Readiness};
 pub use reading::{MultiRead, ReadLimits};

@@ -29,7 +29,7 @@ fn consumers_do_not_see_records_whose_write_or_sync_failed() {
                 // Inject the fault again, because the log closes idle files and retries once.
                 broker.inject(fault.clone());
             }
-            let appended = broker.append_all("orders", 0, &["a", "b"]);
+            let appended = ["a", "b"].map(|value| broker.append("orders", 0, &[value]));
             assert_eq!(broker.read("orders", 0, 0, ReadUncommitted), [""; 0], "{fault:?}");
             if fault.op == Some(DiskOp::Write) {
                 assert!(appended.iter().all(Result::is_err), "{appended:?}");

@@ -19,7 +19,7 @@ use klamm_protocol::messages::partition_change_record::PartitionChangeRecord;
 use klamm_protocol::messages::register_broker_record::RegisterBrokerRecord;
 use klamm_records::BatchSpec;
 use klamm_replica::{
-    AppendResults, Commit, DirectoryAssignment, Isolation, Lease, MultiRead, OffsetQuery, Partition, PartitionError,
+    AppendResult, Commit, DirectoryAssignment, Isolation, Lease, MultiRead, OffsetQuery, Partition, PartitionError,
     PendingWrite, ReadLimits, ReadRequest, ReplicaManager,
 };
 use klamm_types::{LeaderEpoch, Offset, PartitionId, Uuid};
@@ -228,13 +228,13 @@ fn append(partition: &Partition) -> Result<Offset, PartitionError> {
     Ok(appended.info.last_offset)
 }
 
-fn submit(partition: &Arc<Partition>) -> PendingWrite<AppendResults> {
+fn submit(partition: &Arc<Partition>) -> PendingWrite<AppendResult> {
     let mut batch = fixture::build_batch(BatchSpec::default(), &["a"]);
-    partition.append(&mut [batch.as_mut_slice().into()], fixture::CLIENT_APPEND)
+    partition.append(batch.as_mut_slice().into(), fixture::CLIENT_APPEND)
 }
 
-async fn offset_of(write: PendingWrite<AppendResults>) -> Offset {
-    write.result().await.unwrap()[0].as_ref().unwrap().info.last_offset
+async fn offset_of(write: PendingWrite<AppendResult>) -> Offset {
+    write.result().await.unwrap().info.last_offset
 }
 
 fn fetch_bytes(partition: &Arc<Partition>) -> Result<usize, PartitionError> {
@@ -324,6 +324,26 @@ fn writes_wait_in_order_for_a_hung_disk_while_another_disk_works() {
             [offset_of(first).await, offset_of(second).await],
             [Offset(1), Offset(2)]
         );
+    };
+    klamm_io::block_on(test).unwrap();
+}
+
+#[test]
+fn the_search_for_a_retry_is_left_to_a_writer_thread() {
+    let test = async {
+        let broker = ThreadedBroker::start().await;
+        let partition = broker.partitions_in(0).remove(0);
+        let send = |sequence| {
+            let mut batch = fixture::build_batch(klamm_builders::batches::idempotent(7, 0, sequence), &["a"]);
+            partition.append(batch.as_mut_slice().into(), fixture::CLIENT_APPEND)
+        };
+        for sequence in 0..10 {
+            assert_eq!(offset_of(send(sequence)).await, Offset(sequence.into()));
+        }
+        wait_until(|| !send(9).is_queued()).await;
+        let retry = send(0);
+        assert!(retry.is_queued());
+        assert_eq!(offset_of(retry).await, Offset::ZERO);
     };
     klamm_io::block_on(test).unwrap();
 }

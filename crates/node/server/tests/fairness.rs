@@ -9,7 +9,7 @@ use super::fetch::{fetch, id, partitions, topic};
 use super::node::{CLIENT_PORT, with_node};
 use super::produce::{connect, produce};
 
-/// The number of Produce requests in the pipeline. An ApiVersions request follows each one, so that they are not batched.
+/// The number of Produce requests in the pipeline. An ApiVersions request follows each one.
 const APPENDS: usize = 150;
 
 #[test]

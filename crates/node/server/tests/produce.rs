@@ -1,5 +1,4 @@
-//! Tests that Produce requests that arrive together share one log write, and that each request gets its own response in
-//! request order.
+//! Tests that each Produce request gets its own response in request order, and how requests wait for a disk.
 
 use std::time::Duration;
 
@@ -79,6 +78,31 @@ fn requests_wait_for_a_hung_disk_beyond_their_timeout() {
             assert_eq!(response, (id, vec![(ErrorCode::NONE, offset); 2]));
         }
     });
+}
+
+#[test]
+fn a_write_that_waits_for_a_hung_disk_is_dropped_once_its_client_has_left() {
+    // The client closes its connection after sending these requests.
+    for case @ (acks, in_flight, hang_ms, stored) in
+        [(-1, 1, 5000, 0), (1, 5, 5000, 0), (0, 5, 5000, 5), (1, 1, 300, 1)]
+    {
+        with_node("", |node| async move {
+            node.create_topic("t", 1).await;
+            node.disk().inject(Fault::on_every_change(FaultKind::Hang));
+            let mut stream = connect(&node).await;
+            for id in 0..in_flight {
+                let request = produce(id, acks, &[(0, "a")]);
+                stream.send(&[Part::Bytes(&request)]).await.unwrap();
+                time::sleep(Duration::from_millis(10)).await;
+            }
+            drop(stream);
+            time::sleep(Duration::from_millis(hang_ms)).await;
+            node.disk().clear_faults();
+            time::sleep(5 * TIMEOUT).await;
+            let end = node.replicas.partitions()[0].log_end_offset();
+            assert_eq!(end, Some(Offset(stored)), "{case:?}");
+        });
+    }
 }
 
 #[test]
@@ -228,26 +252,6 @@ fn a_bad_request_closes_the_connection_after_deferred_responses() {
             assert_eq!(time::timeout(TIMEOUT / 2, reply(&mut stream)).await, Ok(None));
         });
     }
-}
-
-#[test]
-fn requests_that_arrived_together_time_out_together() {
-    with_node("", |node| async move {
-        node.create_topic("t", 1).await;
-        set_in_sync(&node, 1, &[1, 2]);
-        let mut stream = connect(&node).await;
-        let sent = [1, 2, 3].map(|id| produce(id, -1, &[(0, "a")]));
-        let clock = node.io().clock;
-        let started_at = clock.monotonic();
-        stream.send(&[Part::Bytes(&sent.concat())]).await.unwrap();
-        for id in 1..=3 {
-            let response = parse_response(&reply(&mut stream).await.unwrap());
-            // The records were appended at the reported offset.
-            assert_eq!(response, (id, vec![(ErrorCode::REQUEST_TIMED_OUT, i64::from(id) - 1)]));
-            let elapsed = clock.monotonic().since(started_at);
-            assert!(elapsed >= TIMEOUT && elapsed < TIMEOUT * 3 / 2, "{id}: {elapsed:?}");
-        }
-    });
 }
 
 #[test]

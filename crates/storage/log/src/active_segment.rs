@@ -168,33 +168,28 @@ impl ActiveSegment {
         self.is_deferred
     }
 
-    /// Appends buffers of complete batches with a single write. `headers` has the header of each batch.
+    /// Appends complete batches with a single write. `headers` has the header of each batch.
     ///
     /// # Errors
     /// If the write fails, none of its bytes belong to the segment, and the file is truncated back if possible.
     pub(crate) fn append(
         &mut self,
         dir: &PartitionDir,
-        buffers: &[&[u8]],
+        batches: &[u8],
         headers: impl Iterator<Item = BatchHeader>,
         now: Timestamp,
     ) -> Result<()> {
         let position = self.size;
         let log_name = self.log_name();
-        let bytes: usize = buffers.iter().map(|buffer| buffer.len()).sum();
         let file = self.file(dir)?;
-        let written = match buffers {
-            [buffer] => file.write_all_at(buffer, u64::from(position)),
-            _ => file.write_all_pieces_at(buffers, u64::from(position)),
-        };
-        if let Err(e) = written {
+        if let Err(e) = file.write_all_at(batches, u64::from(position)) {
             // Truncate the partially written batch now instead of leaving that to recovery, so that the next append does
             // not overwrite only a part of the batch.
             let _ = file.set_len(u64::from(position));
             self.is_file_extended = false;
             return Err(e).disk("append to", &dir.file(log_name));
         }
-        self.segment.size += bytes as u32;
+        self.segment.size += batches.len() as u32;
         self.segment.modified = now;
         let start = position;
         let mut position = position;
@@ -205,7 +200,7 @@ impl ActiveSegment {
             self.recent.push(offsets, position, size_bytes, now);
             position += size_bytes;
         }
-        self.recent.cache(start, buffers, now);
+        self.recent.cache(start, batches, now);
         Ok(())
     }
 

@@ -35,6 +35,7 @@ mod producer_append;
 mod producer_count;
 mod producer_snapshot;
 mod producer_state;
+mod producer_states;
 mod read_ahead;
 mod recent_batches;
 mod region;
@@ -65,12 +66,12 @@ pub use partition_log::{
     ActiveProducer, AppendInfo, AppendOrigin, AppendSize, BatchValidator, CleanableRange, ClosePlan, CompactionGaps,
     DiscardedSegment, DueFiles, FetchIsolation, FlushPlan, LeaderAppend, ListedOffset, LocalTransactions, LogHealth,
     LogReader, LogSegments, LogSnapshot, LogStatus, LogView, MissingOffsets, MissingTopicId, OpenState, PartitionLog,
-    PerBatch, ReadInfo, ReadSearch, ReadStart, RebuiltSnapshot, Reconciliation, ReconciliationStep, RecoveryEvent,
+    ReadInfo, ReadSearch, ReadStart, RebuiltSnapshot, Reconciliation, ReconciliationStep, RecoveryEvent,
     RecoveryProgress, RemoteState, RetentionPlan, SegmentExport, SegmentIndexer, SegmentTotals, SnapshotReplay,
     SnapshotSync, TailPart, TimeLookup, Writeback,
 };
 pub use producer_count::ProducerCount;
-pub use producer_state::{ProducerStates, VerificationGuard};
+pub use producer_states::{ProducerStates, VerificationGuard};
 pub use region::{FileRegion, SegmentExtent};
 pub use removal::{LogStartReason, RemovalCounts, RemovalReason, TruncationReason};
 pub use scrubbing::{Corruption, OpenTransactions, Repair, Scrub, ScrubStep};

@@ -7,7 +7,8 @@ use klamm_types::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
 use crate::error::{LogError, Result};
 use crate::partition_log::AppendOrigin;
-use crate::producer_state::{BatchMetadata, CompletedTxn, ProducerState, VerificationState};
+use crate::producer_state::{BatchMetadata, ProducerState};
+use crate::producer_states::{CompletedTxn, VerificationState};
 
 /// The batches of one producer within one append.
 #[derive(Debug)]
@@ -62,21 +63,15 @@ impl ProducerAppend {
         if self.origin == AppendOrigin::Client {
             self.check_sequence(epoch, batch.base_sequence(), batch.base_offset())?;
         }
-        let metadata = BatchMetadata {
-            last_sequence: batch.last_sequence(),
-            last_offset: batch.last_offset(),
-            offset_delta: batch.last_offset_delta(),
-            timestamp: batch.max_timestamp(),
-        };
-        self.updated.add_batch(epoch, metadata);
-        match (self.updated.current_txn_first_offset, batch.is_transactional()) {
+        self.updated.add_batch(epoch, BatchMetadata::of(batch));
+        match (self.updated.current_txn_first_offset(), batch.is_transactional()) {
             (Some(_), false) => Err(LogError::InvalidTxnState(format!(
                 "Expected transactional write from producer {} at offset {}",
                 self.producer_id,
                 batch.base_offset()
             ))),
             (None, true) => {
-                self.updated.current_txn_first_offset = Some(batch.base_offset());
+                self.updated.start_txn(batch.base_offset());
                 self.started_txns.push(batch.base_offset());
                 Ok(())
             }
@@ -96,12 +91,15 @@ impl ProducerAppend {
     ) -> Result<Option<CompletedTxn>> {
         self.check_epoch(epoch, offset, transaction_version)?;
         self.check_coordinator_epoch(marker, offset)?;
-        let completed = self.updated.current_txn_first_offset.map(|first_offset| CompletedTxn {
-            producer_id: self.producer_id,
-            first_offset,
-            last_offset: offset,
-            is_aborted: !marker.is_commit,
-        });
+        let completed = self
+            .updated
+            .current_txn_first_offset()
+            .map(|first_offset| CompletedTxn {
+                producer_id: self.producer_id,
+                first_offset,
+                last_offset: offset,
+                is_aborted: !marker.is_commit,
+            });
         self.updated.end_txn(epoch, marker.coordinator_epoch, timestamp);
         Ok(completed)
     }
@@ -114,7 +112,7 @@ impl ProducerAppend {
         let is_stale = epoch < current || requires_epoch_bump && epoch == current;
         let is_retry = requires_epoch_bump
             && epoch == current
-            && (self.updated.current_txn_first_offset.is_none() || epoch.0 == i16::MAX);
+            && (self.updated.current_txn_first_offset().is_none() || epoch.0 == i16::MAX);
         // Followers accept whatever the leader accepted.
         if !is_stale || is_retry || self.origin == AppendOrigin::Replication {
             return Ok(());

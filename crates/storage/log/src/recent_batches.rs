@@ -49,13 +49,13 @@ impl RecentBatches {
     }
 
     /// Passes the bytes of the batches that were just pushed to the tail cache.
-    pub(crate) fn cache(&self, position: u32, pieces: &[&[u8]], now: Timestamp) {
+    pub(crate) fn cache(&self, position: u32, bytes: &[u8], now: Timestamp) {
         let Some(tail) = self.tail.get() else { return };
         let expired = self
             .batches
             .partition_point(|batch| now.ms_since(batch.appended_at) > CACHED_MS);
         let keep_from = self.batches.get(expired).map_or(position, |batch| batch.position);
-        tail.append(position.into(), pieces, keep_from.into());
+        tail.append(position.into(), bytes, keep_from.into());
     }
 
     /// Updates this read-only copy to the state of `source`, whose tail it shares.

@@ -102,10 +102,10 @@ impl SegmentTail {
 
     /// Stores the pieces that were written to the file at `position`. The buffer does not grow for the sake of bytes before
     /// position `keep_from`.
-    pub(crate) fn append(&self, position: u64, pieces: &[&[u8]], keep_from: u64) {
+    pub(crate) fn append(&self, position: u64, bytes: &[u8], keep_from: u64) {
         let mut guard = lock(&self.buffer);
         let Some(buffer) = guard.as_mut() else { return };
-        let len: usize = pieces.iter().map(|piece| piece.len()).sum();
+        let len = bytes.len();
         if len > APPEND_BYTES_MAX {
             return buffer.discard_before(position);
         }
@@ -124,9 +124,7 @@ impl SegmentTail {
             return;
         };
         buffer.discard_before(position.saturating_sub(kept as u64));
-        for piece in pieces {
-            buffer.bytes.extend(*piece);
-        }
+        buffer.bytes.extend(bytes);
     }
 
     /// Appends the file's bytes in `range` to `out`. Returns `false` and leaves `out` unchanged unless all are in memory.
@@ -215,7 +213,7 @@ mod tests {
     }
 
     fn append(tail: &SegmentTail, range: Range<u64>) {
-        tail.append(range.start, &[&file_bytes(range.clone())], 0);
+        tail.append(range.start, &file_bytes(range.clone()), 0);
     }
 
     /// Returns whether the range is in memory, and asserts that the copy is correct.

@@ -113,13 +113,14 @@ fn batches_are_validated_before_their_offsets_are_assigned() {
     let (mut log, _) = log_with_batches(1);
     let check = log.batch_validator();
     let mut batches = [batch(5), batch(6)];
-    let checked = batches.each_mut().map(|batch| {
-        let checked = check.check(batch, AppendOrigin::Client);
-        (batch.as_mut_slice(), checked, None)
-    });
+    let checked = batches
+        .each_mut()
+        .map(|batch| (check.check(batch, AppendOrigin::Client), batch));
     append(&mut log, 1);
-    let infos = log.append_checked(checked, leader(AppendOrigin::Client));
-    let firsts: Vec<i64> = infos.into_iter().map(|info| info.unwrap().first_offset.0).collect();
+    let firsts = checked.map(|(checked, batch)| {
+        let info = log.append_checked(batch, checked.unwrap(), leader(AppendOrigin::Client));
+        info.unwrap().first_offset.0
+    });
     assert_eq!(firsts, [4, 6]);
     assert_eq!(
         offsets(&log.read(Offset(4), 1000, FetchIsolation::LogEnd, true).unwrap())[0],

@@ -5,7 +5,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::log_fixture::append_together;
 use crate::simulated::{AppendFrom, after_shutdown, env, leader_in_epoch, new_log, read_log};
 use klamm_builders::batches;
 use klamm_io::sim::{DiskOp, Fault, FaultKind, SimClock, SimDisk, SimRandom};
@@ -79,53 +78,35 @@ impl LogPair {
         }
     }
 
-    /// Sends several batches and retries the rejected ones, as a producer does.
+    /// Sends a batch and retries it if it is rejected, as a producer does.
     fn append(&mut self) {
         let producer = self.random.below(PRODUCERS);
         let is_end = producer % 2 == 1 && self.random.one_in(3);
-        let count = if is_end { 1 } else { 1 + self.random.below(4) as i32 };
-        let first = self.sequences[producer as usize];
-        let batch = |sequence| {
-            if is_end {
-                batches::marker(producer as i64, 0, false, NOW)
-            } else {
-                batch(producer, sequence)
-            }
-        };
-        let batches: Vec<Vec<u8>> = (first..first + count).map(batch).collect();
-        let origin = if is_end {
-            AppendOrigin::Coordinator
+        let (batch, origin) = if is_end {
+            (
+                batches::marker(producer as i64, 0, false, NOW),
+                AppendOrigin::Coordinator,
+            )
         } else {
-            AppendOrigin::Client
+            (batch(producer, self.sequences[producer as usize]), AppendOrigin::Client)
         };
         let before = self.logs[0].log_end_offset();
-        loop {
-            let results = self.send(0, &batches, origin);
-            if results.iter().all(Result::is_ok) {
-                break;
-            }
-            let is_rejection = |result: &Result<_>| matches!(result, Err(LogError::OutOfSpace { .. }));
-            assert!(results.iter().all(is_rejection), "{results:?}");
+        while let Err(error) = self.send(0, &batch, origin) {
+            assert!(matches!(error, LogError::OutOfSpace { .. }), "{error:?}");
             self.rejected += 1;
-            // Some batches may have been written. The retry detects them as duplicates.
+            // The batch may have been written. The retry is then detected as a duplicate.
             if self.logs[0].log_end_offset() == before && self.random.one_in(2) {
                 return;
             }
             self.disks[0].set_capacity(None);
         }
-        for result in self.send(1, &batches, origin) {
-            result.unwrap();
-        }
-        if !is_end {
-            self.sequences[producer as usize] += count;
-        }
+        self.send(1, &batch, origin).unwrap();
+        self.sequences[producer as usize] += i32::from(!is_end);
     }
 
-    fn send(&mut self, log: usize, batches: &[Vec<u8>], origin: AppendOrigin) -> Vec<Result<AppendInfo>> {
+    fn send(&mut self, log: usize, batch: &[u8], origin: AppendOrigin) -> Result<AppendInfo> {
         let append = leader_in_epoch(LeaderEpoch(self.epoch), origin);
-        let mut batches = batches.to_vec();
-        let mut slices: Vec<&mut [u8]> = batches.iter_mut().map(Vec::as_mut_slice).collect();
-        append_together(&mut self.logs[log], &mut slices, append)
+        self.logs[log].append_as_leader(&mut batch.to_vec(), append)
     }
 
     /// Truncates the log, possibly removing batches that their producers then send again.

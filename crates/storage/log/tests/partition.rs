@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::log_fixture::{DIR, Fixture, NOW, append_together, batch, config, find_by_time};
+use crate::log_fixture::{DIR, Fixture, NOW, batch, config, find_by_time};
 use crate::simulated::{AppendFrom, after_crash, after_shutdown, env, leader, leader_in_epoch, read_log, read_region};
 use klamm_builders::batches;
 use klamm_io::sim::{DiskOp, Fault, FaultKind, SimDisk};
@@ -15,80 +15,15 @@ use klamm_io::{Disk, OpenMode};
 use klamm_log::LogStartReason::DeleteRecords;
 use klamm_log::TruncationReason::{CheckpointedStart, LeaderEnd};
 use klamm_log::{
-    AppendInfo, AppendOrigin, DirKind, DirName, FetchIsolation, LeaderAppend, LogConfig, LogError, OpenState,
-    PartitionLog, RecoveryEvent, Result,
+    AppendOrigin, DirKind, DirName, FetchIsolation, LeaderAppend, LogConfig, LogError, OpenState, PartitionLog,
+    RecoveryEvent,
 };
 use klamm_records::control::EndTransactionMarker;
 use klamm_records::{BatchBuilder, BatchSpec, Batches};
 use klamm_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp, Uuid};
 
 #[test]
-fn appending_batches_together_equals_appending_them_one_by_one() {
-    let sequences = [
-        (1, 0, 0),
-        (2, 5, 0),
-        (1, 0, 2),
-        (1, 0, 2),
-        (1, 0, 8),
-        (-1, -1, -1),
-        (2, 4, 2),
-        (1, 0, 4),
-        (2, 5, 2),
-    ];
-    let batches = || {
-        sequences.map(|(producer, epoch, sequence)| {
-            let at = NOW.plus_ms(i64::from(sequence) * 10);
-            batch(producer, epoch, sequence, at, false)
-        })
-    };
-    for config in [config(), Fixture::small().config] {
-        let mut alone = Fixture::new(config.clone());
-        let mut together = Fixture::new(config);
-        let one_by_one = batches().map(|mut batch| alone.append(&mut batch));
-        let mut batches = batches();
-        let mut slices = batches.each_mut().map(Vec::as_mut_slice);
-        let batched = append_together(&mut together.log, &mut slices, leader(AppendOrigin::Client));
-        let describe = |result: &Result<AppendInfo>| match result {
-            Ok(info) => format!("{info:?}"),
-            Err(e) => e.to_string(),
-        };
-        let expected: Vec<String> = one_by_one.iter().map(describe).collect();
-        assert_eq!(batched.iter().map(describe).collect::<Vec<_>>(), expected);
-        assert_eq!(expected.iter().filter(|text| text.starts_with("AppendInfo")).count(), 7);
-        assert_eq!(together.names(), alone.names());
-        for name in alone.names() {
-            let path = Path::new(DIR).join(name);
-            assert_eq!(
-                together.disk.read(&path).unwrap(),
-                alone.disk.read(&path).unwrap(),
-                "{}",
-                path.display()
-            );
-        }
-    }
-}
-
-#[test]
-fn a_failed_write_fails_all_batches_appended_together() {
-    let mut fixture = Fixture::new(config());
-    fixture.fill(1);
-    fixture.disk.inject(Fault::once(DiskOp::Write, FaultKind::TornWrite));
-    let mut batches = [0, 1, 2].map(|_| batch(-1, -1, -1, NOW, false));
-    let mut slices = batches.each_mut().map(Vec::as_mut_slice);
-    let results = append_together(&mut fixture.log, &mut slices, leader(AppendOrigin::Client));
-    assert!(matches!(
-        results.as_slice(),
-        [
-            Err(LogError::Failed(_)),
-            Err(LogError::Failed(_)),
-            Err(LogError::Disk { .. })
-        ]
-    ));
-    assert_eq!(fixture.log.log_end_offset(), Offset(2));
-}
-
-#[test]
-fn a_failure_partway_through_an_append_fails_all_its_batches() {
+fn a_disk_error_in_any_step_of_an_append_fails_the_log() {
     let in_second_segment =
         |op, file: &str| Fault::once(op, FaultKind::Io).on_path(format!("00000000000000000004.{file}"));
     // Each segment holds two batches. The log starts with one batch, and the first new batch duplicates it.
@@ -97,7 +32,7 @@ fn a_failure_partway_through_an_append_fails_all_its_batches() {
         (Fault::once(DiskOp::Write, FaultKind::OutOfDescriptors), 2),
         (in_second_segment(DiskOp::Open, "index"), 4),
         (in_second_segment(DiskOp::Write, "log"), 4),
-        (in_second_segment(DiskOp::Sync, "log"), 8),
+        (in_second_segment(DiskOp::Sync, "log"), 6),
     ] {
         let mut fixture = Fixture::new(LogConfig {
             segment_bytes: 200,
@@ -107,9 +42,8 @@ fn a_failure_partway_through_an_append_fails_all_its_batches() {
         fixture.append(&mut batch(1, 0, 0, NOW, false)).unwrap();
         fixture.disk.inject(fault.clone());
         let mut batches = [0, 2, 4, 6, 8].map(|sequence| batch(1, 0, sequence, NOW, false));
-        let mut slices = batches.each_mut().map(Vec::as_mut_slice);
-        let results = append_together(&mut fixture.log, &mut slices, leader(AppendOrigin::Client));
-        assert!(results.iter().all(Result::is_err), "{fault:?}: {results:?}");
+        let result = batches.iter_mut().try_for_each(|batch| fixture.append(batch).map(drop));
+        assert!(result.is_err(), "{fault:?}");
         assert_eq!(fixture.log.log_end_offset(), Offset(end), "{fault:?}");
         let retry = fixture.append(&mut batch(1, 0, 2, NOW, false));
         assert!(matches!(retry, Err(LogError::Failed(_))), "{fault:?}: {retry:?}");
@@ -370,21 +304,16 @@ fn recovery_accepts_leader_epochs_that_restart() {
 }
 
 #[test]
-fn a_power_loss_leaves_a_prefix_of_batches_that_are_synced_together() {
+fn a_power_loss_leaves_a_prefix_of_synced_batches() {
     let config = LogConfig {
         segment_bytes: 200,
         flush_messages: 1,
         ..config()
     };
-    let write = |fixture: &mut Fixture| {
-        let mut batches: Vec<Vec<u8>> = (0..6).map(|i| batch(1, 0, i * 2, NOW, false)).collect();
-        let mut batches: Vec<&mut [u8]> = batches.iter_mut().map(Vec::as_mut_slice).collect();
-        let append = leader(AppendOrigin::Client);
-        append_together(&mut fixture.log, &mut batches, append)
-    };
+    let write = |fixture: &mut Fixture| (0..6).all(|i| fixture.append(&mut batch(1, 0, i * 2, NOW, false)).is_ok());
     let mut fault_free = Fixture::new(config.clone());
     let before = fault_free.disk.changes();
-    assert!(write(&mut fault_free).iter().all(Result::is_ok));
+    assert!(write(&mut fault_free));
     assert_eq!(fault_free.log.segments().count(), 3);
     let everything = read_everything(&fault_free.log);
     for seed in 0..20 {

@@ -8,7 +8,8 @@ use klamm_builders::batches;
 use klamm_io::sim::{DiskOp, Fault, FaultKind};
 use klamm_log::TruncationReason::LeaderEnd;
 use klamm_log::{AppendOrigin, LeaderAppend, LogConfig, LogError, OpenState};
-use klamm_types::{Offset, ProducerEpoch, ProducerId, Sequence};
+use klamm_records::BatchHeader;
+use klamm_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 
 #[test]
 fn sequences_are_checked() {
@@ -34,7 +35,8 @@ fn sequences_are_checked() {
         (3, 16, "at 6"),
         (3, 18, "at 8"),
         (3, 20, "at 10"),
-        (3, 10, "out of order"),
+        (3, 10, "duplicate of 0"),
+        (3, 8, "out of order"),
         (3, 12, "duplicate of 2"),
         (2, 22, "fenced"),
         (4, 22, "out of order"),
@@ -93,8 +95,8 @@ fn a_late_request_of_a_fenced_producer_does_not_disturb_its_successor() {
         .unwrap();
 }
 
-/// Tests that retries of the last five batches are detected as duplicates after a restart. Five pipelined requests can all
-/// be appended before the producer receives the first response.
+/// Tests that retries of the last five batches are detected as duplicates after a restart. A producer can lose the responses
+/// to all five.
 #[test]
 fn retries_of_the_last_five_batches_are_detected_after_a_restart() {
     // Recovery starts at the last segment, which has only the last of the five batches.
@@ -126,10 +128,10 @@ fn an_active_producer_with_old_timestamps_does_not_expire() {
     let mut fixture = Fixture::new(config());
     let old = || batch(1, 0, 0, NOW.plus_ms(-2 * 24 * 3600 * 1000), false);
     fixture.append(&mut old()).unwrap();
-    fixture.log.remove_expired_producers();
+    fixture.log.shrink_producers(Duration::ZERO);
     assert!(fixture.append(&mut old()).unwrap().is_duplicate);
     fixture.clock.advance(Duration::from_secs(24 * 3600));
-    fixture.log.remove_expired_producers();
+    fixture.log.shrink_producers(Duration::ZERO);
     assert_eq!(fixture.log.producers().count(), 0);
 }
 
@@ -144,7 +146,7 @@ fn a_truncation_does_not_reopen_the_transaction_of_an_expired_producer() {
         .unwrap();
     fixture.log.set_high_watermark(Offset(3));
     fixture.clock.advance(Duration::from_secs(24 * 3600));
-    fixture.log.remove_expired_producers();
+    fixture.log.shrink_producers(Duration::ZERO);
     assert_eq!(fixture.log.producers().count(), 0);
     fixture.append(&mut batch(-1, -1, -1, NOW, false)).unwrap();
     fixture.log.truncate_to(Offset(3), LeaderEnd(Offset(3))).unwrap();
@@ -158,12 +160,12 @@ fn a_truncation_does_not_expire_a_producer_with_old_timestamps() {
     fixture.append(&mut old()).unwrap();
     fixture.append(&mut batch(2, 0, 0, NOW, false)).unwrap();
     fixture.log.truncate_to(Offset(2), LeaderEnd(Offset(2))).unwrap();
-    fixture.log.remove_expired_producers();
+    fixture.log.shrink_producers(Duration::ZERO);
     assert!(fixture.append(&mut old()).unwrap().is_duplicate);
 }
 
 #[test]
-fn loading_recent_batches_is_retried_after_running_out_of_descriptors() {
+fn the_search_for_a_retry_is_repeated_after_running_out_of_descriptors() {
     let mut fixture = Fixture::new(config());
     for sequence in [0, 2, 4] {
         fixture.append(&mut batch(1, 0, sequence, NOW, false)).unwrap();
@@ -180,4 +182,75 @@ fn loading_recent_batches_is_retried_after_running_out_of_descriptors() {
     );
     fixture.disk.clear_faults();
     assert!(fixture.append(&mut batch(1, 0, 2, NOW, false)).unwrap().is_duplicate);
+}
+
+/// The Java producer sends further batches to a new leader before it retries the earlier ones (KAFKA-9199).
+#[test]
+fn a_retry_is_recognized_after_any_number_of_later_batches() {
+    let mut fixture = Fixture::small();
+    for number in 0..40 {
+        fixture.append(&mut batch(1, 0, 2 * number, NOW, false)).unwrap();
+        fixture.append(&mut batch(2, 0, 2 * number, NOW, false)).unwrap();
+    }
+    for number in 0..40 {
+        let retry = fixture.append(&mut batch(2, 0, 2 * number, NOW, false)).unwrap();
+        assert!(retry.is_duplicate);
+        assert_eq!(retry.first_offset, Offset(i64::from(4 * number + 2)));
+    }
+    // A client that reuses a sequence number for other records must not get an acknowledgement that Kafka would not give.
+    let other = fixture.append(&mut batch(2, 0, 0, NOW.plus_ms(1), false));
+    assert!(matches!(other, Err(LogError::OutOfOrderSequence(_))), "{other:?}");
+}
+
+#[test]
+fn a_full_disk_changes_no_producer_and_needs_no_read() {
+    let mut fixture = Fixture::new(config());
+    fixture.append(&mut batch(1, 0, 0, NOW, false)).unwrap();
+    fixture.disk.inject(Fault::always(DiskOp::Read, FaultKind::Io));
+    fixture.disk.inject(Fault::once(DiskOp::Write, FaultKind::NoSpace));
+    let rejected = fixture.append(&mut batch(1, 0, 2, NOW, false));
+    assert!(matches!(rejected, Err(LogError::OutOfSpace { .. })), "{rejected:?}");
+    let retry = fixture.append(&mut batch(1, 0, 2, NOW, false)).unwrap();
+    assert!(!retry.is_duplicate && retry.first_offset == Offset(2));
+}
+
+/// Comparing each batch with every earlier producer of the append would take minutes.
+#[test]
+fn a_follower_appends_the_batches_of_many_producers_together() {
+    const PRODUCERS: i64 = 200_000;
+    let mut fetched = Vec::new();
+    for id in 0..PRODUCERS {
+        let mut batch = batch(id, 0, 0, NOW, false);
+        batch[..8].copy_from_slice(&(2 * id).to_be_bytes());
+        batch[12..16].fill(0);
+        fetched.extend(batch);
+    }
+    let mut fixture = Fixture::new(LogConfig::default());
+    fixture.log.append_as_follower(&fetched, LeaderEpoch(0)).unwrap();
+    assert_eq!(fixture.log.producers().count(), PRODUCERS as usize);
+}
+
+#[test]
+fn an_idle_producer_shrinks_to_its_last_batch_and_its_retries_are_still_recognized() {
+    let mut fixture = Fixture::new(config());
+    let idle = Duration::from_secs(600);
+    for producer in [1, 2] {
+        fixture.clock.advance(idle);
+        for sequence in [0, 2, 4] {
+            fixture.append(&mut batch(producer, 0, sequence, NOW, false)).unwrap();
+        }
+    }
+    fixture.log.shrink_producers(idle);
+    for (producer, is_searched) in [(1, true), (2, false)] {
+        let mut retry = batch(producer, 0, 0, NOW, false);
+        let header = BatchHeader::parse(&retry).unwrap().unwrap();
+        assert_eq!(fixture.log.producers().retry_search_end(&header).is_some(), is_searched);
+        assert!(fixture.append(&mut retry).unwrap().is_duplicate);
+        assert!(
+            !fixture
+                .append(&mut batch(producer, 0, 6, NOW, false))
+                .unwrap()
+                .is_duplicate
+        );
+    }
 }

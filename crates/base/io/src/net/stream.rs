@@ -156,16 +156,6 @@ impl Stream {
         }
     }
 
-    /// Reads the available bytes without waiting. Returns 0 if there is no data, at EOF and after an error; the next
-    /// [`Stream::read_buf`] call distinguishes these cases. This method calls the kernel directly, because the runtime's
-    /// readiness state may be stale.
-    pub fn read_now(&mut self, space: &mut [u8]) -> usize {
-        match &mut self.0 {
-            Kind::Plain(transport) => transport.read_now(space),
-            Kind::Tls(stream) => stream.read_now(space),
-        }
-    }
-
     /// Waits until data or EOF can be read. Needs no buffer. Cancel safe.
     pub async fn readable(&mut self) -> io::Result<()> {
         match &mut self.0 {
@@ -174,7 +164,8 @@ impl Stream {
         }
     }
 
-    /// Waits, without reading, until the peer closes the connection. Never returns if the peer sends data first.
+    /// Waits, without reading, until the peer closes the connection. If unread data arrives first, only a call that starts
+    /// after the close returns.
     ///
     /// # Errors
     /// If the connection was reset or has timed out.

@@ -208,19 +208,6 @@ impl TlsStream {
         }
     }
 
-    /// See [`Stream::read_now`].
-    pub(super) fn read_now(&mut self, space: &mut [u8]) -> usize {
-        let mut buf = ReadBuf::new(space);
-        if self.read_buffered(&mut buf).is_err() || !buf.filled().is_empty() || self.is_at_eof {
-            return buf.filled().len();
-        }
-        let count = self.inner.read_now(self.incoming.space(READ_BYTES_MIN));
-        self.incoming.advance(count);
-        // Ignore an error here, because the next read reports it.
-        let _ = self.read_buffered(&mut buf);
-        buf.filled().len()
-    }
-
     /// See [`Stream::send_with_progress`].
     pub(super) async fn send(&mut self, parts: &[Part<'_>], progress: &Progress) -> io::Result<()> {
         let mut gathered = WritePlaintext::default();

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::BufMut;
-use rustix::net::RecvFlags;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpStream, tcp};
 
@@ -114,24 +113,6 @@ impl Transport {
         }
     }
 
-    /// Reads the available bytes without waiting. Returns 0 if there is no data, at EOF and after an error; the next
-    /// [`Stream::read_buf`] call distinguishes these cases. This method calls the kernel directly, because the runtime's
-    /// readiness state may be stale.
-    pub(super) fn read_now(&mut self, space: &mut [u8]) -> usize {
-        match self {
-            Self::Tcp(stream) => {
-                rustix::net::recv(&**stream, &mut *space, RecvFlags::DONTWAIT).map_or(0, |(count, _)| count)
-            }
-            #[cfg(feature = "sim")]
-            Self::Sim(stream) => {
-                let mut read = ReadBuf::new(space);
-                let mut context = Context::from_waker(std::task::Waker::noop());
-                let _ = Pin::new(stream).poll_read(&mut context, &mut read);
-                read.filled().len()
-            }
-        }
-    }
-
     /// Waits until data or EOF can be read. Needs no buffer. Cancel safe.
     pub(super) async fn readable(&mut self) -> io::Result<()> {
         match self {
@@ -143,7 +124,7 @@ impl Transport {
         }
     }
 
-    /// Waits, without reading, until the peer closes the connection. Never returns if the peer sends data first.
+    /// See [`Stream::closed`].
     pub(super) async fn closed(&mut self) -> io::Result<()> {
         match self {
             Self::Tcp(stream) => match stream.ready(Interest::READABLE).await {

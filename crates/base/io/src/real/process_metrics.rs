@@ -24,6 +24,11 @@ impl ProcessMetrics {
         Self { started_at }
     }
 
+    pub(crate) fn anonymous_memory_bytes() -> Option<u64> {
+        let status = fs::read_to_string("/proc/self/status").ok()?;
+        field(&status, "RssAnon").map(|kib| kib as u64 * 1024)
+    }
+
     /// Returns the process's CPU time divided by the number of cores that it may use. The result grows as fast as real time
     /// while the process uses all its cores.
     pub fn cpu_time_per_core() -> Duration {

@@ -135,6 +135,7 @@ impl Io {
             tasks: Tasks::new(),
             environment: crate::ProcessEnvironment::default(),
             memory_limit: None,
+            memory_usage: crate::MemoryUsage::Simulated(Arc::default()),
             cpu_count: 2,
             disk_threads: DiskThreads::simulated(random.fork("disk threads")),
             random: Arc::new(random),

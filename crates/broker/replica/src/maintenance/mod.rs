@@ -26,7 +26,7 @@ pub(crate) use disk_watchdogs::start_disk_watchdogs;
 pub(crate) use flush::Flusher;
 pub(crate) use gap_copier::GapCopier;
 pub(crate) use repair::SegmentRepairer;
-pub(crate) use retention::Retention;
+pub(crate) use retention::{MEMORY_CHECK_INTERVAL, Retention};
 pub(crate) use schedule::{Schedule, Scheduler};
 pub(crate) use scrubber::Scrubber;
 pub(crate) use stray_collector::StrayCollector;

@@ -1,11 +1,12 @@
-//! Removes segments past their retention, and expired producer IDs.
+//! Removes segments past their retention, and shrinks the producer state.
 //!
 //! As in Kafka, files are renamed immediately and removed after a delay. A reader with an open file can
 //! continue.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use klamm_log::{PartitionLog, SnapshotSync};
+use klamm_log::SnapshotSync;
 
 use crate::context::BrokerContext;
 use crate::failures::FailureHandler;
@@ -90,7 +91,23 @@ impl Retention {
 
     pub(crate) fn expire_producers(&self) {
         for partition in self.context.work.responsive_partitions(Work::ProducerExpiry) {
-            partition.with_log(PartitionLog::remove_expired_producers);
+            partition.with_log(|log| log.shrink_producers(IDLE_PRODUCER_TIME));
+        }
+    }
+
+    /// Shrinks the producer state early if the process has used half of its memory limit.
+    pub(crate) fn shrink_producers_if_short(&self) {
+        if !self.context.io.uses_memory_share(50) {
+            return;
+        }
+        for partition in self.context.work.responsive_partitions(Work::ProducerExpiry) {
+            if partition.inspect(|log| log.status().has_shrinkable_producers) == Some(true) {
+                partition.with_log(|log| log.shrink_producers(MEMORY_CHECK_INTERVAL));
+            }
         }
     }
 }
+
+pub(crate) const MEMORY_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// Twice the longest default delivery timeout of the common clients, after which a producer retries no batch.
+const IDLE_PRODUCER_TIME: Duration = Duration::from_secs(600);

@@ -6,9 +6,7 @@ use std::time::Duration;
 
 use klamm_config::SchemaValidation;
 use klamm_io::time;
-use klamm_log::{
-    AppendInfo, AppendOrigin, AppendSize, BatchValidator, LeaderAppend, LogError, PerBatch, VerificationGuard,
-};
+use klamm_log::{AppendInfo, AppendOrigin, AppendSize, BatchValidator, LeaderAppend, PartitionLog, VerificationGuard};
 use klamm_records::validate::CheckedBatch;
 use klamm_types::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 
@@ -32,7 +30,7 @@ pub struct Submission<'a> {
     pub checked: Option<klamm_log::Result<CheckedBatch>>,
     /// The guard from [`Partition::start_verification`], once the transaction coordinator has verified the partition.
     pub verification: Option<VerificationGuard>,
-    /// The offset at which the log must end, if this is the first batch of an append that depends on earlier queued appends.
+    /// The offset at which the log must end, if this append depends on earlier queued appends.
     pub expected_offset: Option<Offset>,
 }
 
@@ -50,9 +48,6 @@ pub struct AppendResult {
     /// Whether a leader with a lease may acknowledge the records with acks=1. See [`Partition::flush_of`].
     pub is_flushed: bool,
 }
-
-/// The result of each batch of an append.
-pub type AppendResults = PerBatch<Result<AppendResult, PartitionError>>;
 
 /// The replication status of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -177,51 +172,45 @@ impl Partition {
         }
     }
 
-    /// Appends batches in order, after the partition's earlier writes. They share one write unless the segment rolls between
-    /// them. Each has its own result, and none is committed before all are written. A write that runs on this thread patches
-    /// the batches in place, and a queued one copies them.
+    /// Appends a batch after the partition's earlier writes. A write that runs on this thread patches the batch in place, and a
+    /// queued one copies it.
     ///
     /// The records are then in the page cache. The caller waits for the other replicas, and for a sync if `flush.messages`
     /// requires one.
-    ///
-    /// # Errors
-    /// Fails if no batch can be appended, for example because of the role, the ISR size or an offline log.
-    pub fn append(self: &Arc<Self>, batches: &mut [Submission<'_>], append: Append) -> PendingWrite<AppendResults> {
-        self.submit(batches, append)
+    pub fn append(self: &Arc<Self>, batch: Submission<'_>, append: Append) -> PendingWrite<AppendResult> {
+        self.submit(batch, append)
             .unwrap_or_else(|error| PendingWrite::done(Err(error)))
     }
 
     fn submit(
         self: &Arc<Self>,
-        batches: &mut [Submission<'_>],
+        mut batch: Submission<'_>,
         append: Append,
-    ) -> Result<PendingWrite<AppendResults>, PartitionError> {
-        let size = self.validate(batches, append)?;
+    ) -> Result<PendingWrite<AppendResult>, PartitionError> {
+        let checked = self.validate(&mut batch, append)?;
         let state = self.state.lock();
         state.check_append(append)?;
         let epoch = state.role.epoch();
-        if let Some(turn) = AppendTurn::try_take(self, state, &size) {
-            return Ok(PendingWrite::done(self.write_batches(turn, batches, append)));
+        let searches_log = |log: &PartitionLog| log.producers().retry_search_end(checked.header()).is_some();
+        if state.slot.log().is_some_and(searches_log) {
+            drop(state);
+        } else if let Some(turn) = AppendTurn::try_take(self, state, &AppendSize::from_iter([*checked.header()])) {
+            return Ok(PendingWrite::done(self.write_batch(turn, batch, checked, append)));
         }
-        if batches.iter().all(|batch| matches!(batch.checked, Some(Err(_)))) {
-            let errors = batches.iter_mut().filter_map(|batch| batch.checked.take()?.err());
-            return Ok(PendingWrite::done(Ok(errors.map(|error| Err(error.into())).collect())));
-        }
-        let copy = |batch: &mut Submission<'_>| {
-            let bytes = batch.bytes.to_vec();
-            (bytes, batch.checked.take(), batch.verification, batch.expected_offset)
-        };
-        let mut copies: Vec<_> = batches.iter_mut().map(copy).collect();
+        let mut bytes = batch.bytes.to_vec();
+        let Submission {
+            verification,
+            expected_offset,
+            ..
+        } = batch;
         Ok(PendingWrite::queue(self, Some(epoch), move |partition| {
-            let batches = copies
-                .iter_mut()
-                .map(|(bytes, checked, verification, expected_offset)| Submission {
-                    bytes,
-                    checked: checked.take(),
-                    verification: *verification,
-                    expected_offset: *expected_offset,
-                });
-            partition.append_blocking(&mut batches.collect::<Vec<_>>(), append, Some(epoch))
+            let batch = Submission {
+                bytes: &mut bytes,
+                checked: Some(Ok(checked)),
+                verification,
+                expected_offset,
+            };
+            partition.append_blocking(batch, append, Some(epoch))
         }))
     }
 
@@ -229,46 +218,44 @@ impl Partition {
     /// leader epoch since which another broker may have led.
     pub fn append_blocking(
         &self,
-        batches: &mut [Submission<'_>],
+        mut batch: Submission<'_>,
         append: Append,
         submitted_in: Option<LeaderEpoch>,
-    ) -> Result<AppendResults, PartitionError> {
-        let turn = AppendTurn::wait(self, &self.validate(batches, append)?);
+    ) -> Result<AppendResult, PartitionError> {
+        let checked = self.validate(&mut batch, append)?;
+        let turn = AppendTurn::wait(self, &AppendSize::from_iter([*checked.header()]));
         turn.state.check_append(append)?;
         if let Some(epoch) = submitted_in {
             turn.state.check_led_since(epoch)?;
         }
-        self.write_batches(turn, batches, append)
+        self.write_batch(turn, batch, checked, append)
     }
 
-    /// Validates the batches that have no result yet, without the lock, and returns the size of the valid ones.
-    fn validate(&self, batches: &mut [Submission<'_>], append: Append) -> Result<AppendSize, PartitionError> {
-        if batches.iter().any(|batch| batch.checked.is_none()) {
-            self.state.lock().check_append(append)?;
-            let validator = self.batch_check()?;
-            for batch in batches.iter_mut().filter(|batch| batch.checked.is_none()) {
-                batch.checked = Some(validator.check(batch.bytes, append.origin));
+    /// Takes the batch's validation result, or validates it without the lock. As in Kafka, an error of the role or the ISR
+    /// precedes one of the batch.
+    fn validate(&self, batch: &mut Submission<'_>, append: Append) -> Result<CheckedBatch, PartitionError> {
+        match batch.checked.take() {
+            Some(Ok(checked)) => Ok(checked),
+            checked => {
+                self.state.lock().check_append(append)?;
+                let validator = self.batch_check()?;
+                Ok(checked.unwrap_or_else(|| validator.check(batch.bytes, append.origin))?)
             }
         }
-        let valid = batches.iter().filter_map(|batch| batch.checked.as_ref()?.as_ref().ok());
-        Ok(valid.map(|checked| *checked.header()).collect())
     }
 
-    fn write_batches(
+    fn write_batch(
         &self,
         turn: AppendTurn<'_>,
-        batches: &mut [Submission<'_>],
+        batch: Submission<'_>,
+        checked: CheckedBatch,
         append: Append,
-    ) -> Result<AppendResults, PartitionError> {
+    ) -> Result<AppendResult, PartitionError> {
         if turn.state.config.is_read_only() {
-            return super::mirror::skip_markers(&turn.state, batches);
+            return super::mirror::skip_marker(&turn.state, checked.header());
         }
         let end = turn.state.log()?.log_end_offset();
-        if let Some(expected) = batches
-            .first()
-            .and_then(|batch| batch.expected_offset)
-            .filter(|offset| *offset != end)
-        {
+        if let Some(expected) = batch.expected_offset.filter(|offset| *offset != end) {
             return Err(PartitionError::UnexpectedLogEnd(expected));
         }
         let writer = match append.origin {
@@ -279,30 +266,18 @@ impl Partition {
         let leader_append = LeaderAppend {
             leader_epoch,
             origin: append.origin,
-            verification: None,
+            verification: batch.verification,
             transaction_version: append.transaction_version,
         };
-        let bytes = batches.iter().map(|batch| batch.bytes.len()).sum();
-        let checked = batches.iter_mut().map(|batch| {
-            let checked = batch
-                .checked
-                .take()
-                .expect("every batch must be validated before its write");
-            (&mut *batch.bytes, checked, batch.verification)
-        });
-        let (state, infos, throttle_ms) =
-            turn.write(bytes, writer, |log| log.append_checked(checked, leader_append))?;
-        for (info, batch) in infos.iter().zip(batches.iter()) {
-            match info {
-                Ok(info) if append.origin == AppendOrigin::Client => {
-                    self.traffic.count_produced(info, batch.bytes.len())
-                }
-                Err(error) if error.is_out_of_space() => state.disk.record_out_of_space(),
-                Ok(_) | Err(_) => {}
-            }
+        let bytes = batch.bytes.len();
+        let write = |log: &mut PartitionLog| log.append_checked(batch.bytes, checked, leader_append);
+        let (state, info, throttle_ms) = turn.write(bytes, writer, write)?;
+        match &info {
+            Ok(info) if append.origin == AppendOrigin::Client => self.traffic.count_produced(info, bytes),
+            Err(error) if error.is_out_of_space() => state.disk.record_out_of_space(),
+            Ok(_) | Err(_) => {}
         }
-        let to_result = |info: Result<AppendInfo, LogError>| Ok(state.append_result(info?, leader_epoch, throttle_ms));
-        Ok(infos.into_iter().map(to_result).collect())
+        Ok(state.append_result(info?, leader_epoch, throttle_ms))
     }
 }
 

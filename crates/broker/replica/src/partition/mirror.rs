@@ -11,8 +11,8 @@ use klamm_records::{BatchHeader, Batches};
 use klamm_types::{LeaderEpoch, Offset, Timestamp};
 
 use super::{
-    AppendResults, AppendTurn, Isolation, LogSlot, Partition, PartitionError, PendingWrite, ReadFrom, ReadRequest,
-    ReplicaState, StateGuard, Submission,
+    AppendResult, AppendTurn, Isolation, LogSlot, Partition, PartitionError, PendingWrite, ReadFrom, ReadRequest,
+    ReplicaState, StateGuard,
 };
 use crate::disk_guard::Writer;
 use crate::waiting::{Event, Events, Wake};
@@ -139,10 +139,7 @@ impl MirrorLeader {
     /// local disk. Blocks, so it is only for disk threads.
     pub fn read_batch(&self, offset: Offset) -> Result<Vec<u8>, PartitionError> {
         let directory = self.lock()?.log()?.dir().to_owned();
-        match self
-            .partition
-            .read_blocking(ReadRequest::new(offset, 1, Isolation::Replica))
-        {
+        match self.partition.read(ReadRequest::new(offset, 1, Isolation::Replica)) {
             Ok(read) => Ok(read
                 .region
                 .map(|region| region.read(&directory))
@@ -179,14 +176,16 @@ impl MirrorLeader {
     }
 }
 
-/// Acknowledges the markers of local transactions without writing them, because they would take offsets of the source.
+/// Acknowledges the marker of a local transaction without writing it, because it would take an offset of the source.
 ///
 /// A producer can add a mirror partition to its transaction before its records are rejected, and an error would keep the
 /// coordinator from ever completing that transaction. A marker that would end a mirrored transaction is rejected.
-pub(super) fn skip_markers(state: &ReplicaState, batches: &[Submission<'_>]) -> Result<AppendResults, PartitionError> {
+pub(super) fn skip_marker(state: &ReplicaState, header: &BatchHeader) -> Result<AppendResult, PartitionError> {
     let log = state.idle_log()?;
     let open = open_transactions(log);
-    let is_open = |header: BatchHeader| open.iter().any(|producer| producer.producer_id == header.producer_id());
+    if !header.is_control() || open.iter().any(|producer| producer.producer_id == header.producer_id()) {
+        return Err(PartitionError::ReadOnlyMirror);
+    }
     let info = AppendInfo {
         first_offset: log.high_watermark(),
         last_offset: log.high_watermark() - 1,
@@ -195,13 +194,7 @@ pub(super) fn skip_markers(state: &ReplicaState, batches: &[Submission<'_>]) -> 
         log_start_offset: log.log_start_offset(),
         is_duplicate: true,
     };
-    let results = batches.iter().map(|batch| match BatchHeader::parse(batch.bytes) {
-        Ok(Some(header)) if header.is_control() && !is_open(header) => {
-            Ok(state.append_result(info, state.role.epoch(), 0))
-        }
-        _ => Err(PartitionError::ReadOnlyMirror),
-    });
-    Ok(results.collect())
+    Ok(state.append_result(info, state.role.epoch(), 0))
 }
 
 fn open_transactions(log: &PartitionLog) -> Vec<ActiveProducer> {

@@ -44,7 +44,7 @@ use parking_lot::Condvar;
 use crate::disk_guard::{DiskGuard, Writer};
 use crate::waiting::{Event, Events, LazyWaitQueue, ParkGuard, WaitQueue, Wake};
 
-pub use append::{Append, AppendResult, AppendResults, Commit, Lease, Submission};
+pub use append::{Append, AppendResult, Commit, Lease, Submission};
 use disk_work::PartitionDiskWork;
 pub use error::PartitionError;
 pub use fetch_clock::{FetchClock, IdleFetch};

@@ -8,8 +8,8 @@ use klamm_io::TaskKind;
 use klamm_log::TailCache;
 
 use crate::maintenance::{
-    Checkpointer, Cleaner, DiskSpaceMonitor, Flusher, LogDeleter, Retention, Schedule, Scheduler, Scrubber,
-    StrayCollector, TopicIdSyncer, WritebackPacer,
+    Checkpointer, Cleaner, DiskSpaceMonitor, Flusher, LogDeleter, MEMORY_CHECK_INTERVAL, Retention, Schedule,
+    Scheduler, Scrubber, StrayCollector, TopicIdSyncer, WritebackPacer,
 };
 
 #[derive(Debug)]
@@ -75,6 +75,10 @@ impl Maintenance {
         );
         let schedule = every(config.duration(keys::PRODUCER_ID_EXPIRATION_CHECK_INTERVAL_MS)).skipping_hung_disks();
         scheduler.spawn(LogRetention, schedule, retention, Retention::expire_producers);
+        if scheduler.context.io.memory_limit.is_some() {
+            let schedule = every(MEMORY_CHECK_INTERVAL).skipping_hung_disks();
+            scheduler.spawn(LogRetention, schedule, retention, Retention::shrink_producers_if_short);
+        }
         let schedule = every(TAIL_CACHE_INTERVAL);
         let tail_cache = scheduler.context.tail_cache();
         scheduler.spawn(LogRetention, schedule, tail_cache, TailCache::release_unused);

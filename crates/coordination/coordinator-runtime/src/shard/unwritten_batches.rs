@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use klamm_replica::{Append, AppendResults, Partition, PartitionError, PendingWrite, Submission};
+use klamm_replica::{Append, AppendResult, Partition, PartitionError, PendingWrite, Submission};
 use klamm_types::Offset;
 
 use super::error::ShardError;
@@ -37,7 +37,7 @@ pub(super) struct FailedBatch {
 
 struct UnwrittenBatch<A> {
     info: BatchInfo,
-    write: PendingWrite<AppendResults>,
+    write: PendingWrite<AppendResult>,
     result: Option<Result<(), PartitionError>>,
     responses: Vec<PendingResponses<A>>,
     /// The number of leading `responses` whose records are in this batch. The others only depend on those records.
@@ -80,7 +80,7 @@ impl<A> UnwrittenBatches<A> {
         self.size += 1 + responses.len();
         self.batches.push_back(UnwrittenBatch {
             info,
-            write: partition.append(&mut [batch], append),
+            write: partition.append(batch, append),
             result: None,
             own_count: responses.len(),
             responses,
@@ -151,8 +151,7 @@ impl<A> UnwrittenBatch<A> {
     /// Returns whether the result is known.
     fn poll(&mut self) -> bool {
         if self.result.is_none() {
-            let first_error = |results: AppendResults| results.into_iter().try_for_each(|result| result.map(drop));
-            self.result = self.write.try_result().map(|results| results.and_then(first_error));
+            self.result = self.write.try_result().map(|result| result.map(drop));
         }
         self.result.is_some()
     }

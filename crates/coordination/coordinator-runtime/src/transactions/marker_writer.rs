@@ -1,6 +1,5 @@
 //! Writes the markers that end transactions into the partitions that this broker leads.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,8 +8,7 @@ use klamm_io::{Io, time};
 use klamm_log::{AppendOrigin, LogError};
 use klamm_records::control::EndTransactionMarker;
 use klamm_replica::{
-    Append, AppendResult, AppendResults, Commit, Events, Partition, PartitionError, PendingWrite, ReplicaManager,
-    Submission, Wake,
+    Append, AppendResult, Commit, Events, Partition, PartitionError, PendingWrite, ReplicaManager, Submission, Wake,
 };
 use klamm_types::{ErrorCode, ProducerEpoch, ProducerId, TopicPartition};
 
@@ -54,10 +52,10 @@ pub struct MarkerWriter {
     timeout: Duration,
 }
 
-/// The markers of one partition after they were submitted.
-enum SubmittedMarkers {
-    Writing(Arc<Partition>, Box<PendingWrite<AppendResults>>),
-    Decided(Vec<AppendState>),
+/// A marker after it was submitted.
+enum SubmittedMarker {
+    Writing(Arc<Partition>, PendingWrite<AppendResult>),
+    Decided(AppendState),
 }
 
 /// The state of a marker after the attempt to append it.
@@ -78,77 +76,53 @@ impl MarkerWriter {
         }
     }
 
-    /// Writes markers, batched by partition, and waits until they are committed. Returns one result for each marker.
+    /// Writes markers in order, and waits until they are committed. Returns one result for each marker.
     pub async fn write(&self, markers: &[Marker]) -> Vec<Result<(), MarkerError>> {
-        let mut written: BTreeMap<usize, AppendState> = BTreeMap::new();
-        let mut order: Vec<usize> = (0..markers.len()).collect();
-        // The sort is stable, so the markers for one partition keep their order.
-        order.sort_by(|a, b| key(&markers[*a]).cmp(&key(&markers[*b])));
-        let mut submitted = Vec::new();
-        for run in order.chunk_by(|a, b| key(&markers[*a]) == key(&markers[*b])) {
-            let run_markers: Vec<&Marker> = run.iter().map(|index| &markers[*index]).collect();
-            submitted.push((run, self.append(&run_markers)));
-        }
-        for (run, submitted) in submitted {
-            written.extend(run.iter().copied().zip(submitted.into_states(run.len()).await));
+        let submitted: Vec<_> = markers.iter().map(|marker| self.append(marker)).collect();
+        let mut written = Vec::with_capacity(submitted.len());
+        for marker in submitted {
+            written.push(marker.into_state().await);
         }
         self.await_commit(written).await
     }
 
-    /// Appends markers that all have the same partition and transaction version.
-    fn append(&self, markers: &[&Marker]) -> SubmittedMarkers {
-        let Some(first) = markers.first() else {
-            return SubmittedMarkers::Decided(Vec::new());
-        };
-        if *first.partition.topic == *GROUP_METADATA_TOPIC {
-            let submit = |marker: &&Marker| {
-                let call = GroupTask::EndTransaction(marker.to_end_of_transaction());
-                AppendState::Group(self.groups.submit(marker.partition.partition, call))
-            };
-            return SubmittedMarkers::Decided(markers.iter().map(submit).collect());
+    fn append(&self, marker: &Marker) -> SubmittedMarker {
+        let name = &marker.partition;
+        if *name.topic == *GROUP_METADATA_TOPIC {
+            let call = GroupTask::EndTransaction(marker.to_end_of_transaction());
+            return SubmittedMarker::Decided(AppendState::Group(self.groups.submit(name.partition, call)));
         }
-        let Some(partition) = self
-            .replicas
-            .partition_by_name(&first.partition.topic, first.partition.partition)
-        else {
-            let unknown = |_: &&Marker| AppendState::Done(Err(MarkerError::UnknownPartition));
-            return SubmittedMarkers::Decided(markers.iter().map(unknown).collect());
+        let failed = |error| SubmittedMarker::Decided(AppendState::Done(Err(error)));
+        let Some(partition) = self.replicas.partition_by_name(&name.topic, name.partition) else {
+            return failed(MarkerError::UnknownPartition);
         };
-        let now = self.io.clock.wall();
-        let batches = markers.iter().map(|marker| {
-            let batch = EndTransactionMarker {
-                is_commit: marker.is_commit,
-                coordinator_epoch: marker.coordinator_epoch,
-            };
-            batch.batch(marker.producer_id, marker.producer_epoch, now)
-        });
-        let mut batches: Vec<Vec<u8>> = match batches.collect() {
-            Ok(batches) => batches,
-            Err(error) => {
-                let failed = |_: &&Marker| AppendState::Done(Err(ShardError::Encode(error.clone()).into()));
-                return SubmittedMarkers::Decided(markers.iter().map(failed).collect());
-            }
+        let record = EndTransactionMarker {
+            is_commit: marker.is_commit,
+            coordinator_epoch: marker.coordinator_epoch,
+        };
+        let mut batch = match record.batch(marker.producer_id, marker.producer_epoch, self.io.clock.wall()) {
+            Ok(batch) => batch,
+            Err(error) => return failed(ShardError::Encode(error).into()),
         };
         let append = Append {
             needs_in_sync_min: true,
             origin: AppendOrigin::Coordinator,
-            transaction_version: first.transaction_version,
+            transaction_version: marker.transaction_version,
         };
-        let submissions = batches.iter_mut().map(|batch| Submission::from(batch.as_mut_slice()));
-        let write = partition.append(&mut submissions.collect::<Vec<_>>(), append);
-        SubmittedMarkers::Writing(partition, Box::new(write))
+        let write = partition.append(Submission::from(batch.as_mut_slice()), append);
+        SubmittedMarker::Writing(partition, write)
     }
 
-    async fn await_commit(&self, written: BTreeMap<usize, AppendState>) -> Vec<Result<(), MarkerError>> {
+    async fn await_commit(&self, written: Vec<AppendState>) -> Vec<Result<(), MarkerError>> {
         let wake = Wake::new();
-        let waits = written.values().filter_map(|written| match written {
+        let waits = written.iter().filter_map(|written| match written {
             AppendState::Partition(partition, _) => Some(partition.park(&wake, Events::OF_COMMIT)),
             AppendState::Group(_) | AppendState::Done(_) => None,
         });
         let _parked: Vec<_> = waits.collect();
         let deadline = self.io.clock.monotonic().plus(self.timeout);
         let mut results = Vec::with_capacity(written.len());
-        for written in written.into_values() {
+        for written in written {
             results.push(match written {
                 AppendState::Done(result) => result,
                 AppendState::Group(submitted) => submitted.response().await.map(drop).map_err(MarkerError::from),
@@ -172,24 +146,16 @@ impl MarkerWriter {
     }
 }
 
-impl SubmittedMarkers {
-    /// Waits for the write, and returns the state of each of the `count` markers.
-    async fn into_states(self, count: usize) -> Vec<AppendState> {
-        let (partition, write) = match self {
-            Self::Decided(states) => return states,
-            Self::Writing(partition, write) => (partition, write),
-        };
-        let failed = |error| AppendState::Done(Err(MarkerError::Partition(error)));
-        match write.result().await {
-            Ok(appended) => {
-                let states = appended.into_iter().map(|appended| match appended {
-                    Ok(appended) if appended.is_committed => AppendState::Done(Ok(())),
-                    Ok(appended) => AppendState::Partition(partition.clone(), appended),
-                    Err(error) => failed(Arc::new(error)),
-                });
-                states.collect()
-            }
-            Err(error) => std::iter::repeat_n(Arc::new(error), count).map(failed).collect(),
+impl SubmittedMarker {
+    /// Waits for the write.
+    async fn into_state(self) -> AppendState {
+        match self {
+            Self::Decided(state) => state,
+            Self::Writing(partition, write) => match write.result().await {
+                Ok(appended) if appended.is_committed => AppendState::Done(Ok(())),
+                Ok(appended) => AppendState::Partition(partition, appended),
+                Err(error) => AppendState::Done(Err(MarkerError::Partition(Arc::new(error)))),
+            },
         }
     }
 }
@@ -229,9 +195,4 @@ impl MarkerError {
             _ => None,
         }
     }
-}
-
-/// Returns the key that markers must share to be appended together.
-fn key(marker: &Marker) -> (&TopicPartition, i16) {
-    (&marker.partition, marker.transaction_version)
 }

@@ -48,27 +48,6 @@ pub enum Apis {
 }
 
 impl Apis {
-    /// Returns whether this request can be batched with others that arrived with it.
-    pub(crate) fn is_batchable(&self, frame: &[u8]) -> bool {
-        let is_produce = peek_api_key(frame) == Some(ApiKey::Produce);
-        // Do not batch while leadership changes are pending, because each request may have to wait for different
-        // partitions.
-        is_produce
-            && matches!(self, Self::Broker(broker) if !broker.resources.has_unapplied_metadata())
-            && !is_expensive(frame)
-            // The request log needs the time and the response of each request.
-            && !LoggedRequest::is_enabled()
-    }
-
-    /// Returns whether the client of this Produce request has a quota, so that each request may be throttled.
-    pub(crate) fn has_produce_quota(&self, client: &Client, frame: &[u8]) -> bool {
-        match self {
-            Self::Broker(broker) if broker.quotas.has_quotas() => decode_request_header(&mut Decoder::new(frame))
-                .is_ok_and(|(_, header)| broker.quotas.limits_produce(client, header.client_id)),
-            Self::Broker(_) | Self::Controller(_) => false,
-        }
-    }
-
     /// Returns whether the frame is a Fetch request on a controller listener, by which another node replicates the metadata
     /// log.
     pub(crate) fn is_replication_fetch(&self, frame: &[u8]) -> bool {
@@ -94,10 +73,6 @@ impl Apis {
             }
             Self::Broker(_) | Self::Controller(_) => None,
         }
-    }
-
-    pub(crate) fn has_request_quota(&self, client: &Client, stopwatch: Option<&Stopwatch>) -> bool {
-        matches!((self, stopwatch), (Self::Broker(broker), Some(stopwatch)) if broker.quotas.limits_request_time(client, stopwatch))
     }
 
     /// Charges a request's processing time to the client's quota, and sets the throttle time in the request's response,
@@ -278,31 +253,6 @@ impl Apis {
                 }
             }
         }
-    }
-
-    /// Handles a batch of requests that arrived together and all satisfy [`Apis::is_batchable`].
-    pub(crate) fn handle_together<'a>(
-        &self,
-        client: &'a mut Client,
-        frames: Vec<&'a mut [u8]>,
-        out: &mut ResponseBuffer,
-    ) -> Result<HandlerOutcome, RequestError> {
-        let Self::Broker(broker) = self else {
-            return Ok(HandlerOutcome::Done);
-        };
-        let client = &*client;
-        let mut requests = Vec::with_capacity(frames.len());
-        let mut end = Ok(());
-        for frame in frames {
-            match self.parse(client, frame, out) {
-                Ok(request) => requests.extend(request),
-                Err(error) => {
-                    end = Err(error);
-                    break;
-                }
-            }
-        }
-        handlers::produce::handle_together(broker, client, requests, end, out)
     }
 
     /// Handles ApiVersions for an unauthenticated client. Returns whether the request succeeded.

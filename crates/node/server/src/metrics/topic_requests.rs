@@ -50,13 +50,10 @@ impl TopicRequestCounts {
         counts
     }
 
-    /// Counts appends to a partition, given the error code of each.
-    pub(crate) fn count_produces(&self, partition: &Partition, error_codes: impl Iterator<Item = i16>) {
+    pub(crate) fn count_produce(&self, partition: &Partition, error: ErrorCode) {
         self.update(partition, |counts| {
-            for error in error_codes.map(ErrorCode) {
-                counts.produces += 1;
-                counts.failed_produces += u64::from(is_failed_produce(error));
-            }
+            counts.produces += 1;
+            counts.failed_produces += u64::from(is_failed_produce(error));
         });
     }
 

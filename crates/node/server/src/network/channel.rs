@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use klamm_io::{ArrivalTracker, FileReadError, Placement, Progress, Stream, time};
 
 use super::close_reason::CloseReason;
@@ -11,7 +12,6 @@ use super::connection_memory::ConnectionMemory;
 use super::deadlines::Deadlines;
 use super::frame_buffer::FrameBuffer;
 use super::listener_metrics::{BufferedBytes, ListenerMetrics};
-use super::pipeline::Pipeline;
 use super::request_phases::PhaseTimer;
 use crate::dispatch::Apis;
 use crate::quota::MemoryReservation;
@@ -68,7 +68,6 @@ impl Channel {
     pub(super) async fn prepare_read<F: Future<Output = CloseReason>>(
         &mut self,
         client: &Client,
-        pipeline: &mut Pipeline,
         deadlines: &mut Deadlines<'_, F>,
     ) -> Result<(), CloseReason> {
         let preferred_bytes = self.received.compact();
@@ -77,7 +76,6 @@ impl Channel {
             let pool = self.apis.request_pool(client, frame_start, frame_bytes);
             self.memory.try_grow_buffer(pool, preferred_bytes);
             if self.received.pending_bytes() >= self.memory.buffer_bytes_max() {
-                self.drain(pipeline, Pipeline::is_empty, deadlines).await?;
                 tokio::select! {
                     biased;
                     // Boxed to keep the connection's future small.
@@ -105,18 +103,11 @@ impl Channel {
         }
     }
 
-    /// Records that `count` bytes were read, and reads again if the read was large. A large read reopens the TCP window of
-    /// a blocked sender, so more data arrives immediately. Handling more frames together results in fewer and larger log
-    /// writes.
-    pub(super) fn record_read(&mut self, mut count: usize) {
+    pub(super) fn record_read(&mut self, count: usize) {
         self.arrivals.record_arrival();
         self.record_transfer(count);
         self.memory.record_read(count);
         self.received.received(count);
-        while count >= LARGE_READ_BYTES && self.received.space().len() >= LARGE_READ_BYTES {
-            count = self.stream.read_now(self.received.space());
-            self.received.received(count);
-        }
         self.phases.arrived();
     }
 
@@ -164,23 +155,10 @@ impl Channel {
         Ok(())
     }
 
-    /// Sends the responses of the pipeline until it satisfies `is_drained`.
-    pub(super) async fn drain<F: Future<Output = CloseReason>>(
-        &mut self,
-        pipeline: &mut Pipeline,
-        is_drained: fn(&Pipeline) -> bool,
-        deadlines: &mut Deadlines<'_, F>,
-    ) -> Result<(), CloseReason> {
-        while !is_drained(pipeline) {
-            self.flush(deadlines).await?;
-            tokio::select! {
-                biased;
-                written = pipeline.write_responses(&mut self.outgoing, &mut self.phases) => written?,
-                reason = deadlines.closing.as_mut() => return Err(reason),
-            }
-            self.flush(deadlines).await?;
-        }
-        Ok(())
+    /// Fails if the peer has closed the connection, even if some of its requests are still unread.
+    pub(super) fn check_open(&mut self) -> Result<(), CloseReason> {
+        let closed = self.stream.closed().now_or_never();
+        closed.map_or(Ok(()), |closed| Err(CloseReason::from_closed(closed)))
     }
 
     /// Writes all responses. Times out if the peer reads nothing for too long.
@@ -273,8 +251,6 @@ impl Channel {
     }
 }
 
-/// After a read of at least this many bytes, the connection immediately reads again into the remaining buffer space.
-pub(super) const LARGE_READ_BYTES: usize = 32 * 1024;
 /// Buffers larger than this size are released as soon as they are empty. The size is Kafka's default maximum batch size
 /// plus headroom.
 const BUSY_BUFFER_BYTES_MAX: usize = 1024 * 1024 + 64 * 1024;

@@ -1,9 +1,9 @@
 //! One connection: reads frames, dispatches them in order, and writes the responses.
 //!
-//! Invariants: responses are sent in request order; while a request waits, the connection handles nothing further, like a
-//! muted channel in Kafka, except that a Produce request may follow those in the [`Pipeline`]; all responses that are ready
-//! when the input is drained are sent in one write. Work that may read from disk is awaited on a disk thread, and a
-//! connection that exceeds its [`TurnBudget`] yields to the others on the thread.
+//! Invariants: a connection handles one request at a time, like a muted channel in Kafka, so responses are sent in request order.
+//! A Produce request starts only after the earlier responses are sent, so at most one is stored without a response (decision 5).
+//! Other responses that are ready when the input is drained are sent in one write. Work that may read from disk is awaited on a
+//! disk thread, and a connection that exceeds its [`TurnBudget`] yields to the others on the thread.
 
 use std::future::{Future, pending};
 use std::ops::Range;
@@ -14,15 +14,15 @@ use std::time::Duration;
 use klamm_io::{Placement, Progress, Stream, Tasks, TurnBudget, WakeGated, record_replication, time};
 use klamm_protocol::ApiKey;
 
-use super::channel::{Channel, LARGE_READ_BYTES};
+use super::channel::Channel;
 use super::close_reason::{CloseReason, log_close};
 use super::deadlines::{Deadlines, QUIET_INTERVAL, QuietTimer, wait_for_close};
 use super::listener_metrics::ListenerMetrics;
-use super::pipeline::{GroupSize, Pipeline};
+use super::producer_pace::ProducerPace;
 use crate::authentication::{FailureLog, FrameKind, SaslSession};
 use crate::dispatch::Apis;
 use crate::quota::{ConnectionPermit, NetworkMemory, PoolKind, Stopwatch, measure, measure_polls};
-use crate::request::{Client, DeferredReply, HandlerOutcome, RequestError, ResponseBuffer, peek_api_key};
+use crate::request::{Client, HandlerOutcome, RequestError, ResponseBuffer, peek_api_key};
 
 /// The limits that a listener applies to each connection.
 #[derive(Clone, Debug)]
@@ -46,10 +46,9 @@ pub(crate) struct Connection {
     permit: ConnectionPermit,
 }
 
-/// A request, or a group of Produce requests, whose handler has returned.
+/// A request whose handler has returned.
 struct Handled {
     outcome: Result<HandlerOutcome, RequestError>,
-    size: GroupSize,
     /// The pool that is charged while another thread processes the request, if the request is large enough.
     pool: Option<PoolKind>,
 }
@@ -132,38 +131,32 @@ impl Connection {
                 is_silent: false,
             },
         };
-        let mut pipeline = Pipeline::default();
-        let Err(reason) = self.read_and_handle(&mut pipeline, &mut deadlines).await else {
+        let Err(reason) = self.read_and_handle(&mut deadlines).await else {
             return Ok(());
         };
         // Boxed to keep the connection's future small.
-        Box::pin(self.send_last_responses(&reason, &mut pipeline, &mut deadlines)).await?;
+        Box::pin(self.send_last_responses(&reason, progress)).await;
         Err(reason)
     }
 
     async fn read_and_handle<F: Future<Output = CloseReason>>(
         &mut self,
-        pipeline: &mut Pipeline,
         deadlines: &mut Deadlines<'_, F>,
     ) -> Result<(), CloseReason> {
+        let mut pace = ProducerPace::default();
         loop {
             let channel = &mut self.channel;
-            channel.prepare_read(&self.client, pipeline, deadlines).await?;
+            channel.prepare_read(&self.client, deadlines).await?;
             let has_partial_frame = !channel.received.is_empty();
             let mut space = channel.received.space();
             let count = tokio::select! {
                 biased;
-                written = pipeline.write_responses(&mut channel.outgoing, &mut channel.phases) => {
-                    written?;
-                    channel.flush(deadlines).await?;
-                    continue;
-                }
                 read = channel.stream.read_buf(&mut space) => read?,
                 reason = deadlines.closing.as_mut() => return Err(reason),
                 () = channel.memory.wait_for_stalled_request(), if has_partial_frame => return Err(CloseReason::StalledRequest),
                 () = deadlines.quiet.elapsed() => {
                     channel.release_buffers();
-                    return channel.drain(pipeline, Pipeline::is_empty, deadlines).await;
+                    return Ok(());
                 }
             };
             if count == 0 {
@@ -172,7 +165,7 @@ impl Connection {
             channel.record_read(count);
             deadlines.quiet.is_silent = false;
             deadlines.progress.record();
-            self.handle_frames(pipeline, deadlines).await?;
+            self.handle_frames(&mut pace, deadlines).await?;
             self.channel.flush(deadlines).await?;
             self.channel.release_excess_buffer();
             if count >= LARGE_READ_BYTES && deadlines.turn.is_exhausted() {
@@ -187,58 +180,43 @@ impl Connection {
     }
 
     /// Sends the responses to the earlier requests of a connection that closes for `reason`.
-    async fn send_last_responses<F: Future<Output = CloseReason>>(
-        &mut self,
-        reason: &CloseReason,
-        pipeline: &mut Pipeline,
-        deadlines: &mut Deadlines<'_, F>,
-    ) -> Result<(), CloseReason> {
+    async fn send_last_responses(&mut self, reason: &CloseReason, progress: &Progress) {
         match reason {
             // The peer is not reading, or has disconnected.
             CloseReason::Idle
             | CloseReason::Evicted
             | CloseReason::StalledRequest
             | CloseReason::StalledResponse
-            | CloseReason::Io(_) => return Ok(()),
-            CloseReason::Stopping => {}
-            CloseReason::Expired
+            | CloseReason::Io(_) => return,
+            CloseReason::Stopping
+            | CloseReason::Expired
             | CloseReason::ByPeer
             | CloseReason::Authentication(_)
             | CloseReason::Frame(_)
-            | CloseReason::Request(_) => {
-                self.channel.drain(pipeline, Pipeline::is_empty, deadlines).await?;
-            }
+            | CloseReason::Request(_) => {}
         }
         if !self.channel.outgoing.is_empty() {
-            let _ = time::timeout(CLOSE_FLUSH_TIMEOUT, self.channel.send(None, deadlines.progress)).await;
+            let _ = time::timeout(CLOSE_FLUSH_TIMEOUT, self.channel.send(None, progress)).await;
         }
         self.apis.count_errors(&mut self.channel.outgoing);
-        Ok(())
     }
 
     /// Handles all complete frames in the buffer.
     async fn handle_frames<F: Future<Output = CloseReason>>(
         &mut self,
-        pipeline: &mut Pipeline,
+        pace: &mut ProducerPace,
         deadlines: &mut Deadlines<'_, F>,
     ) -> Result<(), CloseReason> {
         while let Some(range) = self.channel.received.next_frame().map_err(CloseReason::Frame)? {
             self.channel.memory.record_complete_frame();
-            if !pipeline.is_empty() {
-                let may_follow = self.apis.is_batchable(self.channel.received.frame(range.clone()));
-                let is_drained = if may_follow {
-                    Pipeline::has_space
-                } else {
-                    Pipeline::is_empty
-                };
-                self.channel.drain(pipeline, is_drained, deadlines).await?;
+            if peek_api_key(self.channel.received.frame(range.clone())) == Some(ApiKey::Produce) {
+                self.channel.flush(deadlines).await?;
             }
             // Boxed to keep the connection's future small.
             if self.sasl.is_some() && Box::pin(self.reauthenticate(range.clone(), deadlines)).await? {
                 continue;
             }
             if let Some(wait) = self.apis.wait_if_not_ready(self.channel.received.frame(range.clone())) {
-                self.channel.drain(pipeline, Pipeline::is_empty, deadlines).await?;
                 self.channel.flush(deadlines).await?;
                 tokio::select! {
                     biased;
@@ -246,7 +224,7 @@ impl Connection {
                     reason = deadlines.closing.as_mut() => return Err(reason),
                 }
             }
-            self.serve_frame(range, pipeline, deadlines).await?;
+            self.serve_frame(range, pace, deadlines).await?;
             if !self.channel.received.is_empty() && deadlines.turn.is_exhausted() {
                 // Send finished responses before yielding to other connections.
                 self.channel.flush(deadlines).await?;
@@ -256,11 +234,11 @@ impl Connection {
         Ok(())
     }
 
-    /// Handles a frame, and either waits for its response or adds it to the pipeline.
+    /// Handles a frame, and waits for its response.
     async fn serve_frame<F: Future<Output = CloseReason>>(
         &mut self,
         range: Range<usize>,
-        pipeline: &mut Pipeline,
+        pace: &mut ProducerPace,
         deadlines: &mut Deadlines<'_, F>,
     ) -> Result<(), CloseReason> {
         let is_replication = self
@@ -276,32 +254,20 @@ impl Connection {
         }
         let mut stopwatch = self.apis.start_stopwatch(self.channel.received.frame(range.clone()));
         self.channel.outgoing.exempt_from_request_quota();
-        // An immediate response must not overtake those in the pipeline.
-        let earlier = (!pipeline.is_empty()).then(|| std::mem::take(&mut self.channel.outgoing));
-        let Handled { outcome, size, pool } = measure(stopwatch.as_deref_mut(), || self.handle(range, pipeline));
-        let mut ready = earlier.map(|earlier| std::mem::replace(&mut self.channel.outgoing, earlier));
-        let allows_pipelining =
-            matches!(&outcome, Ok(HandlerOutcome::Deferred(reply)) if self.may_pipeline(reply, stopwatch.as_deref()));
-        if let Some(ready) = ready.take_if(|_| !allows_pipelining) {
-            let _request_memory = pool.map(|pool| self.channel.memory.charge_request(pool, size.bytes));
-            self.channel.release_buffers_for_wait(false);
-            self.channel.drain(pipeline, Pipeline::is_empty, deadlines).await?;
-            self.channel.outgoing.append(ready);
-        }
+        let request_bytes = range.len();
+        let Handled { outcome, pool } = measure(stopwatch.as_deref_mut(), || self.handle(range, pace));
         let mut outcome = outcome?;
         // Borrow the deferred reply instead of moving it, so that the connection's future stores only one copy.
         while let HandlerOutcome::Deferred(reply) = &mut outcome {
-            if allows_pipelining || self.may_pipeline(reply, stopwatch.as_deref()) {
-                break;
-            }
             let channel = &mut self.channel;
             channel.phases.deferred();
             // A request that only waits is not charged, because it may be waiting for requests that need the same pool.
             let pool = pool.filter(|_| reply.is_processing());
-            let _request_memory = pool.map(|pool| channel.memory.charge_request(pool, size.bytes));
+            let _request_memory = pool.map(|pool| channel.memory.charge_request(pool, request_bytes));
             channel.release_buffers_for_wait(reply.releases_buffers());
             channel.flush(deadlines).await?;
             let has_buffer = channel.received.is_empty() && channel.received.capacity() > 0;
+            let is_cancelled_on_close = reply.is_cancelled_on_close();
             let next = tokio::select! {
                 biased;
                 replied = measure_polls(stopwatch.as_deref_mut(), reply.write_to(&mut channel.outgoing)) => replied?,
@@ -309,13 +275,15 @@ impl Connection {
                 // Detect immediately if another node crashes while its fetch is waiting.
                 closed = channel.stream.closed(), if is_replication => return Err(CloseReason::from_closed(closed)),
                 // Release the buffers during a long wait, because most consumers spend most of their time waiting.
-                () = deadlines.quiet.elapsed(), if has_buffer => { channel.release_buffers(); continue }
+                () = deadlines.quiet.elapsed(), if has_buffer || is_cancelled_on_close => {
+                    if is_cancelled_on_close {
+                        channel.check_open()?;
+                    }
+                    channel.release_buffers();
+                    continue;
+                }
             };
             outcome = next;
-        }
-        if let HandlerOutcome::Deferred(reply) = outcome {
-            pipeline.push(ready, reply, size, self.channel.phases.suspend());
-            return Ok(());
         }
         let mute_ms = self.record_request_time(stopwatch);
         if estimate.is_some() || self.channel.has_large_responses() {
@@ -325,10 +293,6 @@ impl Connection {
             Box::pin(self.channel.mute(mute_ms, self.idle_max, deadlines)).await?;
         }
         Ok(())
-    }
-
-    fn may_pipeline(&self, reply: &DeferredReply, stopwatch: Option<&Stopwatch>) -> bool {
-        reply.allows_pipelining() && !self.apis.has_request_quota(&self.client, stopwatch)
     }
 
     fn estimate_large_response(&mut self, range: Range<usize>) -> Option<usize> {
@@ -387,50 +351,29 @@ impl Connection {
         Ok(true)
     }
 
-    /// Dispatches a frame, together with any following frames that can be batched with it.
-    fn handle(&mut self, range: Range<usize>, pipeline: &mut Pipeline) -> Handled {
+    fn handle(&mut self, range: Range<usize>, pace: &mut ProducerPace) -> Handled {
         let Self {
             channel, apis, client, ..
         } = self;
-        let frame = channel.received.frame(range.clone());
-        let api = peek_api_key(frame);
+        let api = peek_api_key(channel.received.frame(range.clone()));
         channel.phases.begin(api);
         client.traits.record_request(api);
-        let mut ranges = Vec::new();
-        if apis.is_batchable(frame) && !apis.has_produce_quota(client, frame) {
-            ranges = channel.received.take_frames_while(|frame| apis.is_batchable(frame));
-        }
-        let size = GroupSize {
-            requests: 1 + ranges.len(),
-            bytes: range.len() + ranges.iter().map(Range::len).sum::<usize>(),
-        };
         if let Some(ApiKey::Produce | ApiKey::Fetch) = api {
             channel.record_data_request();
         }
         if api == Some(ApiKey::Produce) {
-            let in_flight = pipeline.requests_count() + size.requests;
-            client.waits_for_response = pipeline.pace.record_request(apis.clock().monotonic(), in_flight);
+            client.waits_for_response = pace.record_request(apis.clock().monotonic(), !channel.received.is_empty());
         }
-        let mut pool = channel
-            .memory
-            .is_charged_request(size.bytes)
-            .then_some(PoolKind::Requests);
-        let outcome = if ranges.is_empty() {
-            let frame = channel.received.frame(range);
-            if apis.is_replication_fetch(frame) {
-                record_replication();
-                channel.outgoing.mark_follower_fetch();
-            }
-            pool = pool.map(|_| apis.request_pool(client, frame, frame.len()));
-            apis.handle(client, frame, &mut channel.outgoing)
-        } else {
-            ranges.insert(0, range);
-            apis.handle_together(client, channel.received.frames(&ranges), &mut channel.outgoing)
-        };
-        channel
-            .phases
-            .handled(size.requests, channel.outgoing.take_is_follower_fetch());
-        Handled { outcome, size, pool }
+        let frame = channel.received.frame(range);
+        if apis.is_replication_fetch(frame) {
+            record_replication();
+            channel.outgoing.mark_follower_fetch();
+        }
+        let is_charged = channel.memory.is_charged_request(frame.len());
+        let pool = is_charged.then(|| apis.request_pool(client, frame, frame.len()));
+        let outcome = apis.handle(client, frame, &mut channel.outgoing);
+        channel.phases.handled(channel.outgoing.take_is_follower_fetch());
+        Handled { outcome, pool }
     }
 
     /// Marks the connection as inactive and releases its unused buffers.
@@ -443,3 +386,5 @@ impl Connection {
 
 /// Timeout for sending the last responses on a closing connection.
 const CLOSE_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+/// After a read of at least this many bytes, more data is usually available.
+const LARGE_READ_BYTES: usize = 32 * 1024;

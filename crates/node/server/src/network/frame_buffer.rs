@@ -56,38 +56,6 @@ impl FrameBuffer {
         Ok(Some(body..body + length))
     }
 
-    /// Takes consecutive complete frames for as long as they satisfy `predicate`.
-    pub(crate) fn take_frames_while(&mut self, predicate: impl Fn(&[u8]) -> bool) -> Vec<Range<usize>> {
-        let mut ranges = Vec::new();
-        loop {
-            let start = self.start;
-            match self.next_frame() {
-                Ok(Some(range)) if predicate(&self.bytes[range.clone()]) => ranges.push(range),
-                Ok(None) => return ranges,
-                Ok(Some(_)) | Err(_) => {
-                    // Leave this frame in the buffer. It is taken again after the earlier frames have been handled.
-                    self.start = start;
-                    return ranges;
-                }
-            }
-        }
-    }
-
-    /// Like [`FrameBuffer::frame`], for several ranges in ascending order.
-    pub(crate) fn frames(&mut self, ranges: &[Range<usize>]) -> Vec<&mut [u8]> {
-        let mut rest: &mut [u8] = &mut self.bytes;
-        let mut start = 0;
-        ranges
-            .iter()
-            .map(|range| {
-                let (_, after) = std::mem::take(&mut rest).split_at_mut(range.start - start);
-                let (frame, after) = after.split_at_mut(range.len());
-                (rest, start) = (after, range.end);
-                frame
-            })
-            .collect()
-    }
-
     /// Returns the bytes of a range from [`FrameBuffer::next_frame`], valid until the buffer is compacted or shrunk.
     pub(crate) fn frame(&mut self, range: Range<usize>) -> &mut [u8] {
         self.bytes.get_mut(range).unwrap_or_default()
@@ -266,37 +234,6 @@ mod tests {
             assert_eq!(frames, bodies, "in steps of {step}");
             assert!(buffer.is_empty());
         }
-    }
-
-    #[test]
-    fn consecutive_batchable_frames_are_taken_together() {
-        let mut buffer = FrameBuffer::new(1024);
-        let stream = [
-            framed(b"pa"),
-            framed(b"pb"),
-            framed(b"pc"),
-            framed(b"m"),
-            framed(b"pd"),
-            vec![0; 3],
-        ]
-        .concat();
-        prepare(&mut buffer)[..stream.len()].copy_from_slice(&stream);
-        buffer.received(stream.len());
-        let predicate = |frame: &[u8]| frame.first() == Some(&b'p');
-        let mut frames_taken = Vec::new();
-        while let Some(first) = buffer.next_frame().unwrap() {
-            let mut ranges = buffer.take_frames_while(predicate);
-            ranges.insert(0, first);
-            let frames = buffer.frames(&ranges);
-            frames_taken.push(frames.into_iter().map(|frame| frame.to_vec()).collect::<Vec<_>>());
-        }
-        assert_eq!(
-            frames_taken,
-            [
-                vec![b"pa".to_vec(), b"pb".to_vec(), b"pc".to_vec()],
-                vec![b"m".to_vec(), b"pd".to_vec()]
-            ]
-        );
     }
 
     #[test]

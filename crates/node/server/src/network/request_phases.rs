@@ -57,10 +57,8 @@ struct Timer {
     sending: Monotonic,
 }
 
-/// The timing of one request, or of several requests that were handled together.
-pub(super) struct RequestTiming {
+struct RequestTiming {
     kind: RequestKind,
-    count: u32,
     throttle_ms: u32,
     has_waited: bool,
     arrived: Monotonic,
@@ -134,7 +132,7 @@ impl RequestPhases {
                 u64::from(timing.throttle_ms) * 1000,
             ];
             for (phase, time) in stripe.entry(timing.kind).or_default().iter_mut().zip(times) {
-                phase.record(time, timing.count.into());
+                phase.record(time, 1);
             }
         }
     }
@@ -191,7 +189,6 @@ impl PhaseTimer {
         let now = timer.now();
         timer.current = api.map(|api| RequestTiming {
             kind: (api, false),
-            count: 1,
             throttle_ms: 0,
             has_waited: false,
             arrived: timer.arrived,
@@ -201,13 +198,13 @@ impl PhaseTimer {
         });
     }
 
-    /// Records that the handler has returned, for `count` requests.
-    pub(crate) fn handled(&mut self, count: usize, is_follower: bool) {
+    /// Records that the handler has returned.
+    pub(crate) fn handled(&mut self, is_follower: bool) {
         let Some(timer) = &mut self.0 else { return };
         let now = timer.now();
         if let Some(current) = &mut timer.current {
             (current.handled, current.replied) = (now, now);
-            (current.count, current.kind.1) = (u32::try_from(count).unwrap_or(u32::MAX), is_follower);
+            current.kind.1 = is_follower;
         }
     }
 
@@ -215,19 +212,6 @@ impl PhaseTimer {
     pub(crate) fn deferred(&mut self) {
         if let Some(current) = self.0.as_mut().and_then(|timer| timer.current.as_mut()) {
             current.has_waited = true;
-        }
-    }
-
-    /// Sets the current request aside while the connection handles later ones.
-    pub(super) fn suspend(&mut self) -> Option<RequestTiming> {
-        self.0.as_mut()?.current.take()
-    }
-
-    /// Records that the response to a suspended request is buffered.
-    pub(super) fn finish_suspended(&mut self, timing: Option<RequestTiming>) {
-        if let (Some(timer), Some(timing)) = (&mut self.0, timing) {
-            let replied = timer.now();
-            timer.unsent.push(RequestTiming { replied, ..timing });
         }
     }
 
@@ -310,28 +294,28 @@ mod tests {
             advance(10).await;
             timer.begin(Some(ApiKey::Fetch));
             advance(20).await;
-            timer.handled(1, true);
+            timer.handled(true);
             timer.deferred();
             advance(500).await;
             timer.replied(0);
-            // These Produce requests arrived together with the fetch, but the time that the fetch waited does not count
-            // toward their latency.
+            // This Produce request arrived together with the fetch, but the time that the fetch waited does not count
+            // toward its latency.
             timer.begin(Some(ApiKey::Produce));
             advance(40).await;
-            timer.handled(3, false);
+            timer.handled(false);
             timer.replied(1000);
             timer.sending();
             advance(80).await;
             timer.sent();
             check(&recorder, "Fetch", [10, 20, 500, 40, 80, 650, 0], 1);
             check(&recorder, "FetchFollower", [10, 20, 500, 40, 80, 650, 0], 1);
-            check(&recorder, "Produce", [0, 40, 0, 0, 80, 120, 1000], 3);
+            check(&recorder, "Produce", [0, 40, 0, 0, 80, 120, 1000], 1);
             assert!(recorder.recent().iter().all(|(name, ..)| *name != "FetchConsumer"));
 
             advance(61_000).await;
-            check(&recorder, "Produce", [0, 40, 0, 0, 80, 120, 1000], 3);
+            check(&recorder, "Produce", [0, 40, 0, 0, 80, 120, 1000], 1);
             advance(61_000).await;
-            check(&recorder, "Produce", [0; PHASES], 3);
+            check(&recorder, "Produce", [0; PHASES], 1);
         });
     }
 }

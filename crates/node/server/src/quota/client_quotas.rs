@@ -114,16 +114,6 @@ impl ClientQuotaManager {
             .unwrap_or(0)
     }
 
-    pub(crate) fn limits_produce(&self, client: &Client, client_id: Option<&[u8]>) -> bool {
-        self.with_usage(QuotaKind::Produce, client, client_id, |_, _| ())
-            .is_some()
-    }
-
-    pub(crate) fn limits_request_time(&self, client: &Client, stopwatch: &Stopwatch) -> bool {
-        self.with_usage(QuotaKind::Request, client, stopwatch.client_id(), |_, _| ())
-            .is_some()
-    }
-
     /// Returns the client's fetch throttle time in milliseconds, and how many bytes it may fetch.
     pub(crate) fn check_fetch_quota(&self, call: Call<'_>) -> (i32, i32) {
         let check = |usage: &mut Usage, now| match usage.charge(now, self.bursts, 0.0, Duration::MAX) {

@@ -25,6 +25,7 @@ pub(crate) enum HandlerOutcome {
 pub(crate) struct DeferredReply {
     reply: Pin<Box<dyn PollReply>>,
     wait: Wait,
+    is_cancelled_on_close: bool,
 }
 
 /// The kinds of waiting that a connection treats differently.
@@ -34,8 +35,6 @@ enum Wait {
     /// Another thread is actively processing a copy of the request.
     Processing,
     WithoutBuffers,
-    /// The request has had all its effects, so the connection may handle further Produce requests.
-    Pipelined,
 }
 
 impl HandlerOutcome {
@@ -44,10 +43,7 @@ impl HandlerOutcome {
         to: ReplyTo,
         response: impl Future<Output = Result<R, RequestError>> + Send + 'static,
     ) -> Self {
-        Self::Deferred(DeferredReply {
-            reply: Box::pin(SingleResponse { to, response }),
-            wait: Wait::Plain,
-        })
+        Self::waiting(Wait::Plain, SingleResponse { to, response })
     }
 
     /// Responds with the output of `replies`, which may be several responses, a response with file regions, or a response
@@ -55,10 +51,7 @@ impl HandlerOutcome {
     pub(crate) fn defer_responses<R: Into<DeferredResponses>>(
         replies: impl Future<Output = R> + Send + 'static,
     ) -> Self {
-        Self::Deferred(DeferredReply {
-            reply: Box::pin(BufferedResponses { replies }),
-            wait: Wait::Plain,
-        })
+        Self::waiting(Wait::Plain, BufferedResponses { replies })
     }
 
     /// Like [`Self::defer_responses`], but the connection releases its buffers while it waits. Intended for APIs in which
@@ -66,33 +59,29 @@ impl HandlerOutcome {
     pub(crate) fn defer_releasing_buffers<R: Into<DeferredResponses>>(
         replies: impl Future<Output = R> + Send + 'static,
     ) -> Self {
-        Self::Deferred(DeferredReply {
-            reply: Box::pin(BufferedResponses { replies }),
-            wait: Wait::WithoutBuffers,
-        })
+        Self::waiting(Wait::WithoutBuffers, BufferedResponses { replies })
     }
 
     /// Like [`Self::defer_responses`], for responses that another thread builds from a copy of the request.
     pub(crate) fn offload(replies: impl Future<Output = DeferredResponses> + Send + 'static) -> Self {
+        Self::waiting(Wait::Processing, BufferedResponses { replies })
+    }
+
+    fn waiting(wait: Wait, reply: impl PollReply + 'static) -> Self {
         Self::Deferred(DeferredReply {
-            reply: Box::pin(BufferedResponses { replies }),
-            wait: Wait::Processing,
+            reply: Box::pin(reply),
+            wait,
+            is_cancelled_on_close: false,
         })
     }
 
-    /// Like [`Self::defer_responses`], for Produce requests whose records are appended but not committed.
-    pub(crate) fn defer_commit(
-        allows_pipelining: bool,
-        replies: impl Future<Output = DeferredResponses> + Send + 'static,
-    ) -> Self {
-        Self::Deferred(DeferredReply {
-            reply: Box::pin(BufferedResponses { replies }),
-            wait: if allows_pipelining {
-                Wait::Pipelined
-            } else {
-                Wait::Plain
-            },
-        })
+    /// If `is_retried`, abandons the request once it has waited long and its client has closed the connection. Intended for
+    /// writes that wait for a disk without a timeout, because each retry would add another one.
+    pub(crate) fn cancel_on_close(mut self, is_retried: bool) -> Self {
+        if let Self::Deferred(deferred) = &mut self {
+            deferred.is_cancelled_on_close = is_retried;
+        }
+        self
     }
 
     /// Audits the request's changes. If the response has already been written to `reply`, the request is audited
@@ -170,8 +159,8 @@ impl DeferredReply {
         self.wait == Wait::Processing
     }
 
-    pub(crate) fn allows_pipelining(&self) -> bool {
-        self.wait == Wait::Pipelined
+    pub(crate) fn is_cancelled_on_close(&self) -> bool {
+        self.is_cancelled_on_close
     }
 
     /// Returns whether the connection should release its buffers as soon as the request starts waiting. The buffers are
@@ -183,15 +172,7 @@ impl DeferredReply {
 
     /// Waits for the response and appends it to `out`; more may follow. Cancel safe.
     pub(crate) async fn write_to(&mut self, out: &mut ResponseBuffer) -> Result<HandlerOutcome, RequestError> {
-        poll_fn(|context| self.poll_write_to(context, out)).await
-    }
-
-    pub(crate) fn poll_write_to(
-        &mut self,
-        context: &mut Context<'_>,
-        out: &mut ResponseBuffer,
-    ) -> Poll<Result<HandlerOutcome, RequestError>> {
-        self.reply.as_mut().poll_reply(context, out)
+        poll_fn(|context| self.reply.as_mut().poll_reply(context, out)).await
     }
 }
 

@@ -29,7 +29,7 @@ pub(crate) use error::{RequestError, loggable_client_id};
 pub(crate) use failure_log::{FailureLog, Repetition};
 pub(crate) use frame::{InvalidFrame, peek_api_key};
 pub(crate) use gate::{ClusterAccess, ClusterGate, Gate, OpenGate};
-pub(crate) use handler_outcome::{DeferredReply, DeferredResponses, HandlerOutcome, log_when_complete};
+pub(crate) use handler_outcome::{DeferredResponses, HandlerOutcome, log_when_complete};
 pub(crate) use listing::{EntryBudget, INLINE_ENTRIES_MAX, Listing};
 pub(crate) use request_log::LoggedRequest;
 pub(crate) use response_buffer::{RecordsSlot, ReplyTo, ResponseBuffer};

@@ -1,29 +1,22 @@
 //! The append path: offset assignment, producer checks, segment roll, write and state updates. [`BatchValidator`] validates
 //! the batch contents beforehand, without the log lock.
 //!
-//! Batches that arrive together are staged in order, and each batch is checked against the state that results from the
-//! earlier batches. They are then written together, because one large write is cheaper than many small writes. Readers
-//! never see staged batches: the owner updates the log's snapshot only after they are written, and a failed write puts the
-//! log into the failed state.
+//! The offsets and the producer state change only after the write has succeeded, so a full disk leaves nothing to roll back.
 
 use std::borrow::Cow;
-use std::mem;
 use std::sync::Arc;
 
 use klamm_records::validate::CheckedBatch;
 use klamm_records::{BatchHeader, Batches};
 use klamm_types::{LeaderEpoch, Offset, Timestamp};
-use smallvec::SmallVec;
 
 use super::producer_checks::ProducerChanges;
+use super::retries::find_original;
 use super::{BatchValidator, PartitionLog, first_snapshot};
 use crate::active_segment::ActiveSegment;
 use crate::error::{LogError, Result};
-use crate::producer_state::{CompletedTxn, VerificationGuard};
+use crate::producer_states::{CompletedTxn, VerificationGuard};
 use crate::transaction_index::AbortedTxn;
-
-/// One value for each batch of an append. Most appends have a single batch, which needs no allocation.
-pub type PerBatch<T> = SmallVec<[T; 1]>;
 
 /// The source of an append, which determines the checks that apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,20 +83,9 @@ pub(super) struct PreparedAppend<'a> {
     pub(super) transaction_version: i16,
 }
 
-/// One append in progress. It borrows the log until [`Self::finish`] has written the staged batches, so that no reader can
-/// see them earlier.
-pub(super) struct Appender<'log, 'a> {
+/// One append in progress, which may have several parts.
+pub(super) struct Appender<'log> {
     pub(super) log: &'log mut PartitionLog,
-    staged: StagedBatches<'a>,
-}
-
-/// Batches that the log's in-memory state already includes, but that are not written to the segment file yet.
-#[derive(Debug, Default)]
-struct StagedBatches<'a> {
-    batches: PerBatch<PreparedAppend<'a>>,
-    bytes: usize,
-    /// The log end offset without the staged batches.
-    written_end: Offset,
 }
 
 impl FromIterator<BatchHeader> for AppendSize {
@@ -172,81 +154,30 @@ impl PartitionLog {
     /// Checks a batch, assigns its offsets, and appends it. The batch is changed in place.
     pub fn append_as_leader(&mut self, batch: &mut [u8], append: LeaderAppend) -> Result<AppendInfo> {
         let checked = self.batch_validator().check(batch, append.origin)?;
-        let mut appender = Appender::new(self);
-        let info = appender.stage_checked(batch, checked, append)?;
-        appender.finish()?;
-        Ok(info)
+        self.append_checked(batch, checked, append)
     }
 
-    /// Appends batches that arrived together, in order. Each comes with the result of [`BatchValidator::check`] and, if its
-    /// transaction was verified, the verification guard. A rejected batch does not affect later ones. If a write or the
-    /// sync fails, all batches are reported as failed.
-    pub fn append_checked<'a>(
+    /// Like [`Self::append_as_leader`], for a batch that has passed [`BatchValidator::check`].
+    pub fn append_checked(
         &mut self,
-        batches: impl IntoIterator<Item = (&'a mut [u8], Result<CheckedBatch>, Option<VerificationGuard>)>,
-        append: LeaderAppend,
-    ) -> PerBatch<Result<AppendInfo>> {
-        let mut appender = Appender::new(self);
-        let mut out_of_space = Ok(());
-        let mut results: PerBatch<Result<AppendInfo>> = batches
-            .into_iter()
-            .map(|(batch, checked, verification)| {
-                // After one batch is rejected for lack of disk space, reject the later batches too, so that they are not
-                // appended ahead of its retry.
-                out_of_space.as_ref().map_err(copy_error)?;
-                let append = LeaderAppend { verification, ..append };
-                let result = appender.stage_checked(batch, checked?, append);
-                if let Err(error @ LogError::OutOfSpace { .. }) = &result {
-                    out_of_space = Err(copy_error(error));
-                }
-                result
-            })
-            .collect();
-        let written = appender.finish().and(out_of_space);
-        if let Some(failure) = self.health.failure() {
-            // The batches may have been spread over several writes. Report all batches as failed, including batches that an
-            // earlier write stored successfully.
-            fail_all(&mut results, || failure.to_error());
-        } else if let Err(e) = &written {
-            // File descriptors or disk space ran out, so some records may be unwritten or unsynced. Fail all batches.
-            fail_all(&mut results, || copy_error(e));
-        }
-        if let (Err(e), Some(last)) = (written, results.last_mut()) {
-            *last = Err(e);
-        }
-        results
-    }
-}
-
-impl<'log, 'a> Appender<'log, 'a> {
-    pub(super) fn new(log: &'log mut PartitionLog) -> Self {
-        let staged = StagedBatches::default();
-        Self { log, staged }
-    }
-
-    fn stage_checked(
-        &mut self,
-        batch: &'a mut [u8],
+        batch: &mut [u8],
         mut checked: CheckedBatch,
         append: LeaderAppend,
     ) -> Result<AppendInfo> {
-        self.log.health.check()?;
+        self.health.check()?;
         if let Some(error) = checked.take_rejection() {
-            return self.find_original(checked.header())?.ok_or_else(|| error.into());
+            return find_original(self, checked.header())?.ok_or_else(|| error.into());
         }
-        let validated = checked.assign(batch, self.log.log_end_offset, append.leader_epoch);
+        let validated = checked.assign(batch, self.log_end_offset, append.leader_epoch);
+        let header = validated.header;
         let bytes = match validated.rewritten {
             Some(rewritten) => Cow::Owned(rewritten),
-            None => Cow::Borrowed(batch.get(..validated.header.size_bytes()).unwrap_or_default()),
+            None => Cow::Borrowed(batch.get(..header.size_bytes()).unwrap_or_default()),
         };
-        assert_eq!(
-            bytes.len(),
-            validated.header.size_bytes(),
-            "a validated batch must be complete"
-        );
+        assert_eq!(bytes.len(), header.size_bytes(), "a validated batch must be complete");
         let prepared = PreparedAppend {
             bytes,
-            first_header: validated.header,
+            first_header: header,
             first_offset: validated.first_offset,
             last_offset: validated.last_offset,
             max_timestamp: validated.max_timestamp,
@@ -254,28 +185,23 @@ impl<'log, 'a> Appender<'log, 'a> {
             verification: append.verification,
             transaction_version: append.transaction_version,
         };
-        let info = self.stage(prepared)?;
-        if batch_ends_verification(&validated.header) && !info.is_duplicate {
-            self.log.producers.end_verification(&validated.header);
+        let mut appender = Appender { log: self };
+        let info = appender.append(&prepared)?;
+        if header.has_producer_id() && header.is_transactional() && !info.is_duplicate {
+            appender.log.producers.end_verification(&header);
         }
+        appender.finish()?;
         Ok(AppendInfo {
             log_append_time: info.log_append_time.or(validated.log_append_time),
             ..info
         })
     }
+}
 
-    /// Returns the offsets of the appended batch that a client's batch repeats, if there is one.
-    fn find_original(&mut self, header: &BatchHeader) -> Result<Option<AppendInfo>> {
-        let find = |log: &PartitionLog| log.producers.find_duplicate(header, log.log_start_offset);
-        if find(self.log).is_none() && self.log.producers.get(header.producer_id()).is_some() {
-            self.load_recent_batches()?;
-        }
-        Ok(find(self.log))
-    }
-
-    /// Checks producer and transaction state, rolls the active segment if necessary, and stages the batches at the end of
-    /// the log. The in-memory state is updated as if they were already written. A rejected batch changes nothing.
-    pub(super) fn stage(&mut self, prepared: PreparedAppend<'a>) -> Result<AppendInfo> {
+impl Appender<'_> {
+    /// Checks producer and transaction state, rolls the active segment if necessary, and writes the batches. A rejected batch
+    /// changes nothing.
+    pub(super) fn append(&mut self, prepared: &PreparedAppend<'_>) -> Result<AppendInfo> {
         self.log.assert_invariants("before an append")?;
         let bytes = prepared.bytes.len();
         // A follower must accept every batch that its leader accepted, even if the leader had different settings. A batch
@@ -291,145 +217,104 @@ impl<'log, 'a> Appender<'log, 'a> {
         if prepared.first_offset < self.log.log_end_offset || prepared.last_offset < prepared.first_offset {
             return Err(LogError::OffsetsOutOfOrder);
         }
-        let check = |log: &PartitionLog| log.producers.check_append(&prepared, &log.config, log.log_start_offset);
-        let mut checked = check(self.log);
-        if matches!(checked, Err(LogError::OutOfOrderSequence(_))) && self.load_recent_batches()? {
-            checked = check(self.log);
+        if prepared.origin == AppendOrigin::Client
+            && let Some(original) = find_original(self.log, &prepared.first_header)?
+        {
+            return Ok(original);
         }
-        let changes = match checked? {
-            Ok(changes) => changes,
-            Err(duplicate) => return Ok(duplicate),
-        };
-        let info = AppendInfo {
+        let changes = self.log.producers.check_append(prepared, &self.log.config)?;
+        let result = self
+            .roll_if_needed(prepared)
+            .and_then(|()| self.write(prepared, &changes));
+        self.log.health.fail_on_disk_error(result)?;
+        Ok(AppendInfo {
             first_offset: prepared.first_offset,
             last_offset: prepared.last_offset,
             max_timestamp: prepared.max_timestamp,
             log_append_time: None,
             log_start_offset: self.log.log_start_offset,
             is_duplicate: false,
-        };
-        let result = self.apply_prepared(prepared, &changes);
-        self.log.health.fail_on_disk_error(result)?;
-        Ok(info)
+        })
     }
 
-    fn apply_prepared(&mut self, prepared: PreparedAppend<'a>, changes: &ProducerChanges) -> Result<()> {
-        self.create_deferred_files()?;
-        self.assign_epochs(&prepared);
-        let active = &self.log.segments.active;
-        if active.size() == 0 || !active.can_index(&self.log.dir, self.staged.batches.len() + 1)? {
-            // Write the staged batches first, because the decision to roll depends on the state of the segment after those
-            // batches.
-            self.write_staged()?;
+    /// Finishes an append: syncs if `flush.messages` requires it and group commit is off.
+    pub(super) fn finish(mut self) -> Result<()> {
+        if !self.log.config.has_group_commit {
+            self.flush_if_due()?;
         }
-        let now = self.log.dir.env.clock.wall();
-        let is_first = self.log.segments.active.size() == 0 && self.staged.batches.is_empty();
+        self.log.assert_invariants("after an append")
+    }
+
+    /// Syncs if `flush.messages` requires it.
+    pub(super) fn flush_if_due(&mut self) -> Result<()> {
+        let log = &mut *self.log;
+        if !log
+            .flush_state
+            .has_reached_flush_messages(log.log_end_offset, &log.config)
+        {
+            return Ok(());
+        }
+        let result = log.flush();
+        log.health.fail_on_disk_error(result)
+    }
+
+    /// Records the batches' leader epochs, and provides an active segment that can take them.
+    fn roll_if_needed(&mut self, prepared: &PreparedAppend<'_>) -> Result<()> {
+        self.create_deferred_files()?;
+        self.assign_epochs(prepared);
+        let log = &mut *self.log;
         // Roll when the leader epoch decreases, so that a recovery starting at the new segment sees no epoch
         // regression.
-        let has_epoch_regressed = self.log.epochs.take_regression() && !is_first;
+        let has_epoch_regressed = log.epochs.take_regression() && log.segments.active.size() > 0;
         let must_roll = has_epoch_regressed
-            || self.log.segments.active.should_roll(
-                &self.log.dir,
-                &self.log.config,
-                self.staged.bytes + prepared.bytes.len(),
+            || log.segments.active.should_roll(
+                &log.dir,
+                &log.config,
+                prepared.bytes.len(),
                 prepared.last_offset,
                 prepared.max_timestamp,
-                now,
+                log.dir.env.clock.wall(),
             )?;
-        if must_roll {
-            // Write the staged batches before rolling, and sync them if `flush.messages` requires it. The new segment must
-            // not become durable before the end of the current segment.
-            let written = self.write_and_flush();
-            let rolled = written.and_then(|()| self.log.roll_to(prepared.first_offset));
-            if rolled.is_err() && has_epoch_regressed {
-                self.log.epochs.restore_regression();
-            }
-            rolled?;
+        if !must_roll {
+            return Ok(());
         }
+        // The new segment must not become durable before the end of the current segment.
+        let flushed = self.flush_if_due();
+        let rolled = flushed.and_then(|()| self.log.roll_to(prepared.first_offset));
+        if rolled.is_err() && has_epoch_regressed {
+            self.log.epochs.restore_regression();
+        }
+        rolled
+    }
+
+    /// Writes the batches to the active segment, and then applies their `changes`.
+    fn write(&mut self, prepared: &PreparedAppend<'_>, changes: &ProducerChanges) -> Result<()> {
+        let log = &mut *self.log;
+        let now = log.dir.env.clock.wall();
         let aborted = changes.completed.iter().filter(|completed| completed.is_aborted);
-        self.log
-            .segments
+        log.segments
             .active
-            .preallocate_aborted_txns(&self.log.dir, aborted.count())?;
-        if self.staged.batches.is_empty() {
-            self.staged.written_end = self.log.log_end_offset;
+            .preallocate_aborted_txns(&log.dir, aborted.count())?;
+        let headers = prepared.batches().map(|(header, _)| header);
+        let written = log.segments.active.append(&log.dir, &prepared.bytes, headers, now);
+        match written.map_err(LogError::into_retriable) {
+            Err(error @ LogError::OutOfSpace { .. }) => {
+                log.epochs.truncate_from_end(log.log_end_offset + 1);
+                return Err(error);
+            }
+            written => log.health.fail_on_any_error(written)?,
         }
-        self.staged.bytes += prepared.bytes.len();
-        self.log.log_end_offset = prepared.last_offset + 1;
-        self.staged.batches.push(prepared);
-        for producer in &changes.producers {
-            self.log.producers.update(producer, now);
-            self.log.report_producer_count();
+        log.log_end_offset = prepared.last_offset + 1;
+        for producer in changes.producers() {
+            log.producers.update(producer, now);
         }
-        if !changes.completed.is_empty() {
-            // Write the staged batches first, because the transaction index may refer only to written batches.
-            self.write_staged()?;
-        }
+        log.report_producer_count();
         for completed in &changes.completed {
             let result = self.complete_txn(completed);
             self.log.health.fail_on_any_error(result)?;
         }
         self.log.producers.set_end_offset(self.log.log_end_offset);
         Ok(())
-    }
-
-    /// Finishes an append: writes the staged batches, and syncs if `flush.messages` requires it and group commit is
-    /// off.
-    pub(super) fn finish(mut self) -> Result<()> {
-        if !self.log.config.has_group_commit {
-            return self.write_and_flush();
-        }
-        let result = self.write_staged();
-        self.log.health.fail_on_disk_error(result)?;
-        self.log.assert_invariants("after an append")
-    }
-
-    /// Writes the staged batches, and syncs if `flush.messages` requires it.
-    pub(super) fn write_and_flush(&mut self) -> Result<()> {
-        let mut result = self.write_staged();
-        if result.is_ok()
-            && self
-                .log
-                .flush_state
-                .has_reached_flush_messages(self.log.log_end_offset, &self.log.config)
-        {
-            result = self.log.flush();
-        }
-        self.log.health.fail_on_disk_error(result)?;
-        self.log.assert_invariants("after an append")
-    }
-
-    fn write_staged(&mut self) -> Result<()> {
-        if self.staged.batches.is_empty() {
-            return Ok(());
-        }
-        let staged = mem::take(&mut self.staged);
-        let now = self.log.dir.env.clock.wall();
-        let buffers: PerBatch<&[u8]> = staged.batches.iter().map(|prepared| &*prepared.bytes).collect();
-        let headers = staged
-            .batches
-            .iter()
-            .flat_map(PreparedAppend::batches)
-            .map(|(header, _)| header);
-        let written = self.log.segments.active.append(&self.log.dir, &buffers, headers, now);
-        if written.is_err() {
-            // Move the log end offset back, so that the log keeps serving the written records but never serves the
-            // unwritten records.
-            self.log.log_end_offset = staged.written_end;
-        }
-        match written.map_err(LogError::into_retriable) {
-            Err(error @ LogError::OutOfSpace { .. }) => self.roll_back_unwritten().and(Err(error)),
-            written => self.log.health.fail_on_any_error(written),
-        }
-    }
-
-    /// Rolls the leader epoch cache and the producer state back to the log end offset after a write ran out of disk
-    /// space.
-    fn roll_back_unwritten(&mut self) -> Result<()> {
-        let log = &mut *self.log;
-        log.epochs.truncate_from_end(log.log_end_offset + 1);
-        let restored = log.restore_producers(log.log_end_offset);
-        log.health.fail_on_any_error(restored)
     }
 
     /// Creates the directory and the segment files if their creation was deferred while the partition was empty. Also writes
@@ -479,48 +364,6 @@ impl<'log, 'a> Appender<'log, 'a> {
             }
         }
     }
-
-    /// Loads the recent producer batches that snapshots omit, by reading the last records that the log had when it was
-    /// opened. A snapshot has only each producer's last batch, but a producer may retry up to five batches after a restart.
-    /// Such retries are rare, so the batches are loaded on demand. Returns `true` on the first call.
-    fn load_recent_batches(&mut self) -> Result<bool> {
-        let log = &mut *self.log;
-        let end = std::mem::replace(&mut log.unloaded_batches_end, Offset::UNKNOWN);
-        if end == Offset::UNKNOWN {
-            return Ok(false);
-        }
-        let result = log.producers.load_batches_before(&log.dir, &log.segments, end);
-        if result.as_ref().is_err_and(LogError::is_shortage) {
-            log.unloaded_batches_end = end;
-        }
-        result.map(|()| true)
-    }
-}
-
-/// Replaces every successful result with an error.
-fn fail_all(results: &mut [Result<AppendInfo>], error: impl Fn() -> LogError) {
-    for result in results.iter_mut().filter(|result| result.is_ok()) {
-        *result = Err(error());
-    }
-}
-
-/// Copies an error so that it can be reported for several batches.
-fn copy_error(error: &LogError) -> LogError {
-    match error {
-        LogError::OutOfDescriptors { action, path } => LogError::OutOfDescriptors {
-            action,
-            path: path.clone(),
-        },
-        LogError::OutOfSpace { action, path } => LogError::OutOfSpace {
-            action,
-            path: path.clone(),
-        },
-        other => LogError::Failed(other.to_string()),
-    }
-}
-
-fn batch_ends_verification(batch: &BatchHeader) -> bool {
-    batch.has_producer_id() && batch.is_transactional()
 }
 
 pub(super) fn corrupt(error: impl std::fmt::Display) -> LogError {

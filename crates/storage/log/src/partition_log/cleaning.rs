@@ -96,7 +96,7 @@ impl PartitionLog {
         let segments = self.segments.sealed().get(..count).unwrap_or_default().to_vec();
         let first = segments.first().map_or(end, |first| first.base_offset());
         let producers = self.producers.iter().map(|(id, state)| {
-            let last_data = state.batches().last().map(|batch| batch.last_offset);
+            let last_data = state.last_batch().map(|batch| batch.last_offset);
             (id, (last_data, state.producer_epoch))
         });
         let scope = RoundScope {

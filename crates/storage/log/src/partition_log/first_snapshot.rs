@@ -57,7 +57,7 @@ pub(super) fn remove_deleted_transactions(log: &mut PartitionLog) -> Result<()> 
     for entry in &mut entries {
         let state = log.producers.get(entry.producer_id);
         if state
-            .and_then(|state| state.current_txn_first_offset)
+            .and_then(|state| state.current_txn_first_offset())
             .is_some_and(is_deleted)
         {
             entry.current_txn_first_offset = Offset::UNKNOWN;
@@ -133,7 +133,7 @@ fn derive(log: &PartitionLog) -> Result<Vec<ProducerEntry>> {
         // A state without batches has the epoch of the marker, with which that marker could not be appended again.
         let earlier = producers.remove(&txn.producer_id).filter(ProducerState::has_batches);
         let mut state = earlier.unwrap_or_else(ProducerState::empty);
-        state.current_txn_first_offset = Some(txn.first_offset);
+        state.start_txn(txn.first_offset);
         producers.insert(txn.producer_id, state);
     }
     tracing::warn!(

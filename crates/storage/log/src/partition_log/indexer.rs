@@ -8,7 +8,7 @@ use crate::error::{LogError, Result};
 use crate::index_builder::IndexBuilder;
 use crate::leader_epochs::{self, EpochEntry};
 use crate::producer_snapshot::{self, ProducerEntry};
-use crate::producer_state::{ProducerStates, Producers};
+use crate::producer_states::{ProducerStates, Producers};
 use crate::segment_indexes::SegmentIndexes;
 use crate::transaction_index::{self, AbortedTxn};
 

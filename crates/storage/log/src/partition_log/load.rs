@@ -151,7 +151,6 @@ impl PartitionLog {
             uploaded_end: Offset::UNKNOWN,
             epochs: LeaderEpochs::default(),
             producers: LazyBox::default(),
-            unloaded_batches_end: Offset::UNKNOWN,
             suspect_ranges: LazyBox::default(),
             has_interrupted_transaction: false,
             snapshots: LazyBox::default(),
@@ -233,7 +232,6 @@ impl LogLoader<'_> {
         if self.has_file(compaction_gaps::FILE_NAME) {
             CompactionGaps::restore(self.log);
         }
-        self.log.unloaded_batches_end = self.log.log_end_offset;
         self.log.high_watermark = self.log.local_start_offset();
         if self
             .log

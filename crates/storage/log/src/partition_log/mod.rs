@@ -40,6 +40,7 @@ mod read;
 mod reconciliation;
 mod recovery;
 mod replicated;
+mod retries;
 mod sealed_producers;
 mod segments;
 mod snapshot;
@@ -56,7 +57,7 @@ use std::sync::{Arc, OnceLock};
 
 use klamm_types::{LeaderEpoch, Offset, TopicPartition, Uuid};
 
-pub use self::append::{AppendInfo, AppendOrigin, AppendSize, LeaderAppend, PerBatch};
+pub use self::append::{AppendInfo, AppendOrigin, AppendSize, LeaderAppend};
 pub use self::batch_validator::BatchValidator;
 pub use self::cleaning::CleanableRange;
 pub use self::close::ClosePlan;
@@ -88,7 +89,7 @@ use crate::lazy_box::LazyBox;
 use crate::leader_epochs::{EpochEndOffset, LeaderEpochs};
 use crate::log_config::LogConfig;
 use crate::partition_dir::PartitionDir;
-use crate::producer_state::ProducerStates;
+use crate::producer_states::ProducerStates;
 use crate::removal::{LogStartReason, RemovalReason};
 
 #[derive(Debug)]
@@ -108,9 +109,6 @@ pub struct PartitionLog {
     uploaded_end: Offset,
     epochs: LeaderEpochs,
     producers: LazyBox<ProducerStates>,
-    /// The log end offset at the time the log was opened. It becomes unknown once an append has loaded
-    /// the producer batches that snapshots omit.
-    unloaded_batches_end: Offset,
     /// The ranges with possible data loss (see [`Self::suspect_range`]), in offset order. Each recovered segment adds at
     /// most two ranges.
     suspect_ranges: LazyBox<Vec<Range<Offset>>>,

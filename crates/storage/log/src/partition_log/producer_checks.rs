@@ -1,40 +1,49 @@
-//! Producer checks for an append: duplicate detection, sequence validation and transaction verification.
+//! Producer checks for an append: sequence validation and transaction verification.
+
+use std::collections::BTreeMap;
 
 use klamm_records::control::{ControlRecord, EndTransactionMarker};
 use klamm_records::{Batch, BatchHeader, DecompressionLimits, OffsetConditionError, check_offset_condition};
-use klamm_types::{Offset, ProducerId, Timestamp};
+use klamm_types::{ProducerId, Timestamp};
 
-use super::append::{AppendInfo, AppendOrigin, PerBatch, PreparedAppend, corrupt};
+use super::append::{AppendOrigin, PreparedAppend, corrupt};
 use crate::error::{LogError, Result};
 use crate::log_config::LogConfig;
 use crate::producer_append::ProducerAppend;
-use crate::producer_state::{CompletedTxn, ProducerStates, VerificationGuard};
+use crate::producer_states::{CompletedTxn, ProducerStates, VerificationGuard};
 
 /// The producer and transaction state changes of an append.
 #[derive(Debug, Default)]
 pub(super) struct ProducerChanges {
-    pub(super) producers: PerBatch<ProducerAppend>,
+    /// The first producer, which is the only one in a leader's append and needs no allocation.
+    first: Option<ProducerAppend>,
+    others: BTreeMap<ProducerId, ProducerAppend>,
     pub(super) completed: Vec<CompletedTxn>,
 }
 
+impl ProducerChanges {
+    pub(super) fn producers(&self) -> impl Iterator<Item = &ProducerAppend> {
+        self.first.iter().chain(self.others.values())
+    }
+
+    /// Returns the producer's entry, and adds it if necessary.
+    fn producer(&mut self, id: ProducerId, new: impl Fn() -> ProducerAppend) -> &mut ProducerAppend {
+        let first = self.first.get_or_insert_with(&new);
+        if first.producer_id() == id {
+            first
+        } else {
+            self.others.entry(id).or_insert_with(new)
+        }
+    }
+}
+
 impl ProducerStates {
-    /// Returns the producer state changes for the batches. If a client's batch is a duplicate, the inner `Err` contains the
-    /// offsets of the original batch.
-    pub(super) fn check_append(
-        &self,
-        prepared: &PreparedAppend<'_>,
-        config: &LogConfig,
-        log_start_offset: Offset,
-    ) -> Result<std::result::Result<ProducerChanges, AppendInfo>> {
+    /// Returns the producer state changes for the batches, which must be no duplicates.
+    pub(super) fn check_append(&self, prepared: &PreparedAppend<'_>, config: &LogConfig) -> Result<ProducerChanges> {
         let origin = prepared.origin;
         let mut changes = ProducerChanges::default();
         for (header, bytes) in prepared.batches().filter(|(header, _)| header.has_producer_id()) {
             let header = &header;
-            if origin == AppendOrigin::Client
-                && let Some(duplicate) = self.find_duplicate(header, log_start_offset)
-            {
-                return Ok(Err(duplicate));
-            }
             if origin == AppendOrigin::Client {
                 check_offset_condition(header, bytes).map_err(|error| match error {
                     OffsetConditionError::Unmet(_) => LogError::OutOfOrderSequence(error.to_string()),
@@ -44,7 +53,7 @@ impl ProducerStates {
             if matches!(origin, AppendOrigin::Client | AppendOrigin::Coordinator) {
                 self.check_transaction(header, prepared.verification, config)?;
             }
-            let producer = producer_of(&mut changes.producers, header.producer_id(), || {
+            let producer = changes.producer(header.producer_id(), || {
                 let id = header.producer_id();
                 ProducerAppend::new(id, self.get(id), self.verification(id), origin)
             });
@@ -65,20 +74,7 @@ impl ProducerStates {
                 producer.append_data(header)?;
             }
         }
-        Ok(Ok(changes))
-    }
-
-    pub(super) fn find_duplicate(&self, batch: &BatchHeader, log_start_offset: Offset) -> Option<AppendInfo> {
-        let state = self.get(batch.producer_id())?;
-        let duplicate = state.find_duplicate(batch.producer_epoch(), batch.base_sequence(), batch.last_sequence())?;
-        Some(AppendInfo {
-            first_offset: duplicate.first_offset(),
-            last_offset: duplicate.last_offset,
-            max_timestamp: duplicate.timestamp,
-            log_append_time: Some(duplicate.timestamp),
-            log_start_offset,
-            is_duplicate: true,
-        })
+        Ok(changes)
     }
 
     /// Checks that transactional records belong to a transaction that the coordinator has opened on this partition
@@ -124,23 +120,6 @@ impl ProducerStates {
             self.clear_verification(id);
         }
     }
-}
-
-/// Returns the producer's entry in the list of an append's producers, adding the entry if necessary. A linear search
-/// suffices, because an append rarely has more than one producer.
-fn producer_of(
-    producers: &mut PerBatch<ProducerAppend>,
-    id: ProducerId,
-    new: impl FnOnce() -> ProducerAppend,
-) -> &mut ProducerAppend {
-    let index = match producers.iter().position(|producer| producer.producer_id() == id) {
-        Some(index) => index,
-        None => {
-            producers.push(new());
-            producers.len() - 1
-        }
-    };
-    &mut producers[index]
 }
 
 /// The transaction marker in a control batch and its timestamp; `None` for other control records.

@@ -11,7 +11,7 @@ use crate::error::{DiskContext, LogError, Result};
 use crate::lazy_box::initial_value;
 use crate::partition_dir::PartitionDir;
 use crate::producer_snapshot::{self, ProducerEntry};
-use crate::producer_state::ProducerStates;
+use crate::producer_states::ProducerStates;
 
 #[derive(Debug, Default)]
 pub(super) struct ProducerSnapshots {

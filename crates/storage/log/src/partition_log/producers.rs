@@ -1,12 +1,14 @@
 //! The log's producer state API: DescribeProducers, transaction verification (KIP-890), expiration and rebuilding.
 
+use std::time::Duration;
+
 use klamm_types::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
 use super::recovery::replay;
 use super::{LogSegments, PartitionLog, first_snapshot};
 use crate::error::Result;
 use crate::partition_dir::PartitionDir;
-use crate::producer_state::{ProducerStates, VerificationGuard};
+use crate::producer_states::{ProducerStates, VerificationGuard};
 
 /// A producer as DescribeProducers reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,11 +28,12 @@ impl PartitionLog {
         &self.producers
     }
 
-    /// Removes producers that have been inactive for `producer.id.expiration.ms`.
-    pub fn remove_expired_producers(&mut self) {
+    /// Removes producers that have been inactive for `producer.id.expiration.ms`, and keeps only the last batch of those that have
+    /// been inactive for `idle`.
+    pub fn shrink_producers(&mut self, idle: Duration) {
         let now = self.dir.env.clock.wall();
         self.producers
-            .remove_expired(now, self.config.producer_id_expiration_ms);
+            .shrink(now, idle.as_millis() as i64, self.config.producer_id_expiration_ms);
         self.report_producer_count();
     }
 
@@ -127,23 +130,9 @@ impl ProducerStates {
             last_sequence: state.last_sequence(),
             last_timestamp: state.last_timestamp,
             coordinator_epoch: state.coordinator_epoch,
-            current_txn_start_offset: state.current_txn_first_offset,
+            current_txn_start_offset: state.current_txn_first_offset(),
         });
         producers.collect()
-    }
-
-    /// Adds the batches shortly before `end` that a snapshot omits.
-    pub(super) fn load_batches_before(
-        &mut self,
-        dir: &PartitionDir,
-        segments: &LogSegments,
-        end: Offset,
-    ) -> Result<()> {
-        let start = segments.offset_before(dir, end, RECENT_BATCHES_BYTES)?;
-        let mut before = Self::new(start);
-        before.replay_segments(dir, segments, end)?;
-        self.restore_older_batches(&before.take(start));
-        Ok(())
     }
 
     /// Replays the batches from the end offset of the producer state up to `end`.
@@ -168,7 +157,3 @@ impl ProducerStates {
         Ok(())
     }
 }
-
-/// The number of bytes at the end of the log that are read to find recent producer batches. This is more than producers
-/// have in flight to one partition.
-const RECENT_BATCHES_BYTES: u32 = 8 << 20;

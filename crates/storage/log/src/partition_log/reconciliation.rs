@@ -292,7 +292,7 @@ fn first_removed_transaction(log: &PartitionLog) -> Result<Option<Offset>> {
     let open = log
         .producers
         .iter()
-        .filter_map(|(_, state)| state.current_txn_first_offset);
+        .filter_map(|(_, state)| state.current_txn_first_offset());
     let remote = log.log_start_offset..log.local_start_offset();
     let mut open: Vec<Offset> = open.filter(|first| !remote.contains(first)).collect();
     open.sort_unstable();

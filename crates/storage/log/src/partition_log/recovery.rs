@@ -22,7 +22,7 @@ use crate::index_builder::IndexBuilder;
 use crate::leader_epochs::LeaderEpochs;
 use crate::partition_dir::PartitionDir;
 use crate::producer_append::ProducerAppend;
-use crate::producer_state::{CompletedTxn, ProducerStates};
+use crate::producer_states::{CompletedTxn, ProducerStates};
 use crate::removal::TruncationReason;
 use crate::segment::Segment;
 use crate::transaction_checksums::TransactionChecksums;

@@ -16,7 +16,7 @@ impl PartitionLog {
     /// fetch was meant for.
     pub fn append_as_follower(&mut self, bytes: &[u8], leader_epoch: LeaderEpoch) -> Result<AppendInfo> {
         self.health.check()?;
-        let appender = Appender::new(self);
+        let appender = Appender { log: self };
         let segments = appender.prepare_replicated(bytes, leader_epoch, AppendOrigin::Replication)?;
         appender.append_prepared(segments)
     }
@@ -58,7 +58,7 @@ impl PartitionLog {
             }
         }
         let next_offset = self.log_end_offset;
-        let appender = Appender::new(self);
+        let appender = Appender { log: self };
         let segments = appender.prepare_replicated(bytes, leader_epoch, AppendOrigin::RaftLeader)?;
         let first_offset = segments.first().map_or(next_offset, |first| first.first_offset);
         let len: usize = segments.iter().map(|part| part.bytes.len()).sum();
@@ -72,9 +72,9 @@ impl PartitionLog {
     }
 }
 
-impl<'a> Appender<'_, 'a> {
+impl Appender<'_> {
     /// Validates batches that have offsets, and splits them into parts that each fit into a segment.
-    fn prepare_replicated(
+    fn prepare_replicated<'a>(
         &self,
         bytes: &'a [u8],
         leader_epoch: LeaderEpoch,
@@ -123,8 +123,8 @@ impl<'a> Appender<'_, 'a> {
         Ok(parts)
     }
 
-    /// Appends all parts in a single operation, with one write for each segment that receives data.
-    fn append_prepared(mut self, parts: Vec<PreparedAppend<'a>>) -> Result<AppendInfo> {
+    /// Appends the parts in order, with one write each.
+    fn append_prepared(mut self, parts: Vec<PreparedAppend<'_>>) -> Result<AppendInfo> {
         let mut total = AppendInfo {
             first_offset: self.log.log_end_offset,
             last_offset: self.log.log_end_offset - 1,
@@ -134,14 +134,11 @@ impl<'a> Appender<'_, 'a> {
             is_duplicate: false,
         };
         for (index, part) in parts.into_iter().enumerate() {
-            let info = match self.stage(part) {
+            let info = match self.append(&part) {
                 Ok(info) => info,
-                // Even on an error, write the parts that are already staged, because the in-memory state includes them and
-                // a retry continues after them.
-                Err(error) => {
-                    self.write_and_flush()?;
-                    return Err(error);
-                }
+                Err(error) if index == 0 => return Err(error),
+                // A retry continues after the parts that are already written.
+                Err(error) => return self.flush_if_due().and(Err(error)),
             };
             if index == 0 {
                 total.first_offset = info.first_offset;

@@ -11,7 +11,7 @@ use super::recovery::replay;
 use super::tiering::LogView;
 use crate::error::{DiskContext, LogError, Result};
 use crate::producer_snapshot::{self, ProducerEntry};
-use crate::producer_state::{ProducerStates, Producers};
+use crate::producer_states::{ProducerStates, Producers};
 use crate::segment::Segment;
 
 /// Syncs the producer snapshots at the ends of the segments that local retention is about to delete. Recovery cannot replay

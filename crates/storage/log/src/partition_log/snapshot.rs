@@ -1,7 +1,8 @@
 //! The state of a log after its last completed change, from which readers are served while the next change waits for the disk.
 //!
 //! Creating and updating a snapshot makes no system call. It stays valid during appends, rolls, flushes and retention, which
-//! leave the bytes of its segments unchanged. It is invalid during a truncation, a segment swap or a rename of the directory.
+//! leave the bytes of its segments unchanged. During a segment swap or a rename of the directory, only its open files stay valid. It
+//! is invalid during a truncation.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -43,6 +44,7 @@ pub struct LogStatus {
     pub has_derived_producers: bool,
     pub has_open_transactions: bool,
     pub has_expirable_producers: bool,
+    pub has_shrinkable_producers: bool,
     pub has_files_to_remove: bool,
     pub has_timed_flush: bool,
     pub has_uncleaned_segments: bool,
@@ -206,6 +208,7 @@ impl LogStatus {
             has_derived_producers: log.snapshots.is_derived,
             has_open_transactions: log.producers.first_undecided_offset().is_some(),
             has_expirable_producers: log.producers.can_expire(),
+            has_shrinkable_producers: log.producers.can_shrink(),
             has_files_to_remove: log.deletions.has_scheduled_removals(),
             has_timed_flush: log.has_timed_flush(),
             has_uncleaned_segments: log.has_uncleaned_segments(),

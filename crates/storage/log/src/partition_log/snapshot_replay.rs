@@ -15,7 +15,7 @@ use super::{LogView, PartitionLog};
 use crate::error::{LogError, Result};
 use crate::partition_dir::PartitionDir;
 use crate::producer_snapshot;
-use crate::producer_state::{ProducerStates, Producers};
+use crate::producer_states::{ProducerStates, Producers};
 use crate::segment::Segment;
 use crate::transaction_index::AbortedTxn;
 

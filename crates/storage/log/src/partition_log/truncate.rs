@@ -73,7 +73,6 @@ impl PartitionLog {
         self.log_end_offset = offset;
         self.flush_state.truncate_to(offset);
         self.cleaned_to = self.cleaned_to.map(|to| to.min(offset));
-        self.unloaded_batches_end = self.unloaded_batches_end.min(offset);
         if let Some(ranges) = self.suspect_ranges.allocated_mut() {
             ranges.retain(|suspect| suspect.start < offset);
         }
@@ -119,7 +118,6 @@ impl PartitionLog {
         self.report_producer_count();
         self.segments.record_truncation();
         self.cleaned_to = None;
-        self.unloaded_batches_end = Offset::UNKNOWN;
         self.suspect_ranges.reset();
         self.log_end_offset = offset;
         self.log_start_offset = offset;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use klamm_builders::batches;
 use klamm_io::Disk;
 use klamm_io::sim::{SimClock, SimDisk};
-use klamm_log::{AppendInfo, LeaderAppend, ListedOffset, LogConfig, OpenState, PartitionLog, Result};
+use klamm_log::{AppendInfo, ListedOffset, LogConfig, OpenState, PartitionLog, Result};
 use klamm_records::{BatchBuilder, BatchSpec};
 use klamm_types::Timestamp;
 
@@ -90,20 +90,6 @@ pub(crate) fn open(disk: &SimDisk, clock: &SimClock, config: &LogConfig, state: 
 /// Returns the first record at or after `timestamp`, or the record with the largest timestamp for `None`.
 pub(crate) fn find_by_time(log: &PartitionLog, timestamp: Option<Timestamp>) -> Option<ListedOffset> {
     log.reader().start_time_lookup(timestamp).unwrap().run().unwrap()
-}
-
-/// Validates and appends batches that arrived together.
-pub(crate) fn append_together(
-    log: &mut PartitionLog,
-    batches: &mut [&mut [u8]],
-    append: LeaderAppend,
-) -> Vec<Result<AppendInfo>> {
-    let validator = log.batch_validator();
-    let checked = batches.iter_mut().map(|batch| {
-        let checked = validator.check(batch, append.origin);
-        (&mut **batch, checked, append.verification)
-    });
-    log.append_checked(checked, append).into_vec()
 }
 
 /// Builds a batch of two records.

@@ -114,6 +114,12 @@ impl Connection {
         self.addresses.iter().any(|address| address.ip() == host)
     }
 
+    /// Returns whether the peer's close has reached `side`, regardless of unread bytes.
+    pub(super) fn has_end_arrived(&self, side: Side) -> bool {
+        let end = self.pipes.lock()[side.other() as usize].end;
+        end.is_some_and(|due| due <= Instant::now())
+    }
+
     /// Reads at most one delivered segment for `side` into `buf`. Registers `waker` for later events.
     pub(super) fn read(&self, side: Side, buf: &mut ReadBuf<'_>, waker: &Waker) -> io::Result<Arrival> {
         let now = Instant::now();

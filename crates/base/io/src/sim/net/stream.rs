@@ -99,6 +99,7 @@ impl SimStream {
                 Ok(Arrival::End) => return Poll::Ready(Ok(())),
                 Err(error) => return Poll::Ready(Err(error)),
                 Ok(Arrival::At(due)) => ready!(this.poll_timer(due, cx)),
+                Ok(Arrival::Bytes) if end.connection.has_end_arrived(end.side) => return Poll::Ready(Ok(())),
                 Ok(Arrival::Bytes | Arrival::Pending) => return Poll::Pending,
             }
         }

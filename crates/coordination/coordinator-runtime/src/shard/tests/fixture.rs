@@ -189,8 +189,7 @@ impl Fixture {
             verification: guard.flatten(),
             ..Submission::from(batch.as_mut_slice())
         };
-        let results = self.partition().append_blocking(&mut [batch], append, None).unwrap();
-        assert!(results[0].is_ok(), "{results:?}");
+        self.partition().append_blocking(batch, append, None).unwrap();
     }
 
     /// Returns the record count of each batch in the log.

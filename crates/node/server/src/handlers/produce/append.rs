@@ -1,27 +1,22 @@
-//! Stage 5 of Produce: validates and appends the batches of requests that arrived together, partition by partition.
-
-use std::mem;
-use std::sync::Arc;
+//! Stage 5 of Produce: validates and appends the batch of each partition.
 
 use klamm_log::AppendOrigin;
 use klamm_records::validate::Budget;
 use klamm_replica::{
-    Append, AppendResult, AppendResults, Lease, Partition, PartitionError, PendingWrite, ProducerAppend, Submission,
+    Append, AppendResult, Lease, Partition, PartitionError, PendingWrite, ProducerAppend, Submission,
     batch_fetch_wakeups,
 };
 use klamm_types::ErrorCode;
 
-use super::state::{CopiedRecords, PartitionAppend, PendingCommit, PendingRequest, RequestGroup};
+use super::state::{CopiedRecords, PartitionAppend, PendingCommit, PendingProduce};
 use crate::broker::Broker;
 use crate::error_code::map_partition_error;
 
-/// A partition, and whether the append uses acks=all. Appends with the same destination are merged.
-type Destination = (*const Partition, bool);
-
-/// An append that waits for the disk, with the indexes of its batches among the appends.
+/// An append that waits for the disk.
 pub(super) struct QueuedAppend {
-    indexes: Vec<usize>,
-    write: PendingWrite<AppendResults>,
+    /// The index among the request's appends.
+    index: usize,
+    write: PendingWrite<AppendResult>,
 }
 
 /// Returns the partition if its disk is so far behind that producers wait in line.
@@ -30,9 +25,9 @@ pub(super) fn backlogged(append: &PartitionAppend) -> Option<&Partition> {
 }
 
 /// Waits once in the line of each such disk. As for a queued write, the producer's timeout starts afterwards.
-pub(super) async fn wait_for_backlogs(group: &mut RequestGroup, broker: &Broker, records: &[CopiedRecords]) {
+pub(super) async fn wait_for_backlogs(request: &mut PendingProduce, broker: &Broker, records: &[CopiedRecords]) {
     let mut disks: Vec<(&Partition, usize)> = Vec::new();
-    for (append, (batches, _)) in group.appends.iter().zip(records) {
+    for (append, (batches, _)) in request.appends.iter().zip(records) {
         let Some(partition) = backlogged(append) else { continue };
         match disks
             .iter_mut()
@@ -44,7 +39,7 @@ pub(super) async fn wait_for_backlogs(group: &mut RequestGroup, broker: &Broker,
     }
     for (partition, bytes) in disks {
         partition.wait_for_backlog(bytes).await;
-        group.arrived = broker.io.clock.monotonic();
+        request.arrived = broker.io.clock.monotonic();
     }
 }
 
@@ -62,132 +57,80 @@ pub(super) fn check_within(append: &PartitionAppend, budget: &mut Budget, record
     records.checked.is_some()
 }
 
-/// Appends all records, with one write per partition, and stores the results in `group`. Returns the appends that
-/// remain for [`finish_queued`].
+/// Appends all records, and stores the results in `request`. Returns the appends that remain for [`finish_queued`].
 pub(super) fn append_all(
     broker: &Broker,
-    group: &mut RequestGroup,
-    mut records: Vec<Submission<'_>>,
+    request: &mut PendingProduce,
+    records: Vec<Submission<'_>>,
 ) -> Vec<QueuedAppend> {
     let mut queued = Vec::new();
     let bytes: usize = records.iter().map(|batch| batch.bytes.len()).sum();
-    let append = describe_append(broker, group, bytes);
-    let appends = group.appends.make_contiguous();
-    if appends.len() == 1 {
-        batch_fetch_wakeups(append, || {
-            append_to_partition(broker, appends, &[(None, 0)], &mut records, &mut queued);
-        });
-        return queued;
-    }
-    let destinations = appends.iter().map(destination);
-    let mut order: Vec<(Option<Destination>, usize)> = destinations.zip(0..).collect();
-    // The sort is stable, so each partition's batches stay in order.
-    order.sort_by_key(|(destination, _)| destination.map(|(partition, _)| partition));
-    let mut append_each = || {
-        let mut batches = Vec::new();
-        for entries in order.chunk_by(|(a, _), (b, _)| a == b) {
-            batches.clear();
-            batches.extend(entries.iter().map(|(_, index)| mem::take(&mut records[*index])));
-            append_to_partition(broker, appends, entries, &mut batches, &mut queued);
+    let description = describe_append(broker, request, bytes);
+    let batches_wakeups = records.len() == 1 || bytes <= BATCHED_WAKEUP_BYTES_MAX;
+    let options = Append {
+        needs_in_sync_min: request.acks == -1,
+        origin: AppendOrigin::Client,
+        transaction_version: 0,
+    };
+    let append_each = || {
+        for (index, (append, mut batch)) in request.appends.iter_mut().zip(records).enumerate() {
+            let Some(partition) = &append.partition else { continue };
+            batch.verification = append.verification;
+            let mut write = partition.append(batch, options);
+            match write.try_result() {
+                Some(result) => record_result(append, broker, request.acks, &result),
+                None => queued.push(QueuedAppend { index, write }),
+            }
         }
     };
-    if bytes <= BATCHED_WAKEUP_BYTES_MAX {
-        batch_fetch_wakeups(append, append_each);
+    if batches_wakeups {
+        batch_fetch_wakeups(description, append_each);
     } else {
         append_each();
     }
     queued
 }
 
-fn describe_append(broker: &Broker, group: &RequestGroup, bytes: usize) -> Option<ProducerAppend> {
-    // A leader change loses the acks=1 records that no follower has, and the end of a transaction waits for its records.
-    let is_urgent = |request: &PendingRequest| request.acks != -1 || request.transactional_id.is_some();
+fn describe_append(broker: &Broker, request: &PendingProduce, bytes: usize) -> Option<ProducerAppend> {
+    let schedule = broker.batch_schedule.as_ref()?;
     Some(ProducerAppend {
-        at: group.arrived,
-        producer: group.client.connection.0,
-        bytes: bytes / group.appends.len().max(1),
-        batch: broker
-            .batch_schedule
-            .as_ref()?
-            .record_appends(group.arrived, group.appends.len()),
-        is_urgent: group.client.waits_for_response || group.requests.iter().any(is_urgent),
+        at: request.arrived,
+        producer: request.client.connection.0,
+        bytes: bytes / request.appends.len().max(1),
+        batch: schedule.record_appends(request.arrived, request.appends.len()),
+        // A leader change loses the acks=1 records that no follower has, and the end of a transaction waits for its records.
+        is_urgent: request.client.waits_for_response || request.acks != -1 || request.transactional_id.is_some(),
     })
 }
 
-/// Waits for the queued appends, however long their disks take, and stores the results in `appends`.
-pub(super) async fn finish_queued(broker: &Broker, appends: &mut [PartitionAppend], queued: Vec<QueuedAppend>) {
-    for QueuedAppend { indexes, write } in queued {
-        let results = write.result().await;
-        record_results(broker, appends, indexes.into_iter(), &results);
+/// Waits for the queued appends, however long their disks take, and stores the results in `request`.
+pub(super) async fn finish_queued(broker: &Broker, request: &mut PendingProduce, queued: Vec<QueuedAppend>) {
+    for QueuedAppend { index, write } in queued {
+        let result = write.result().await;
+        record_result(&mut request.appends[index], broker, request.acks, &result);
     }
 }
 
-/// Appends the batches for one destination. `entries` holds their indexes in `appends`.
-fn append_to_partition(
+/// Stores the result of an append in the partition's reply, and counts it.
+fn record_result(
+    append: &mut PartitionAppend,
     broker: &Broker,
-    appends: &mut [PartitionAppend],
-    entries: &[(Option<Destination>, usize)],
-    batches: &mut [Submission<'_>],
-    queued: &mut Vec<QueuedAppend>,
+    acks: i16,
+    result: &Result<AppendResult, PartitionError>,
 ) {
-    let Some(first) = entries.first().map(|(_, index)| &appends[*index]) else {
-        return;
-    };
-    let Some(partition) = &first.partition else {
-        return;
-    };
-    let options = append_options(first);
-    for ((_, index), batch) in entries.iter().zip(batches.iter_mut()) {
-        batch.verification = appends[*index].verification;
-    }
-    let indexes = entries.iter().map(|(_, index)| *index);
-    let mut write = partition.append(batches, options);
-    match write.try_result() {
-        Some(results) => record_results(broker, appends, indexes, &results),
-        None => queued.push(QueuedAppend {
-            indexes: indexes.collect(),
-            write,
-        }),
+    set_reply(append, broker, acks, result.as_ref());
+    if let Some(partition) = &append.partition {
+        let error = ErrorCode(append.reply.error_code);
+        broker.metrics.topics.count_produce(partition, error);
     }
 }
 
-/// Records the results of one partition's write, whose batches have these `indexes` in `appends`.
-fn record_results(
+fn set_reply(
+    append: &mut PartitionAppend,
     broker: &Broker,
-    appends: &mut [PartitionAppend],
-    indexes: impl Iterator<Item = usize> + Clone,
-    results: &Result<AppendResults, PartitionError>,
+    acks: i16,
+    appended: Result<&AppendResult, &PartitionError>,
 ) {
-    for (position, index) in indexes.clone().enumerate() {
-        let result = results.as_ref().and_then(|results| results[position].as_ref());
-        record_result(&mut appends[index], broker, result);
-    }
-    if let Some(partition) = indexes
-        .clone()
-        .next()
-        .and_then(|index| appends[index].partition.as_ref())
-    {
-        let error_codes = indexes.map(|index| appends[index].reply.error_code);
-        broker.metrics.topics.count_produces(partition, error_codes);
-    }
-}
-
-fn append_options(append: &PartitionAppend) -> Append {
-    Append {
-        needs_in_sync_min: append.acks == -1,
-        origin: AppendOrigin::Client,
-        transaction_version: 0,
-    }
-}
-
-/// Returns the destination, or `None` if there is nothing to append.
-fn destination(append: &PartitionAppend) -> Option<Destination> {
-    let partition = append.partition.as_ref()?;
-    Some((Arc::as_ptr(partition), append.acks == -1))
-}
-
-/// Records the result of the append.
-fn record_result(append: &mut PartitionAppend, broker: &Broker, appended: Result<&AppendResult, &PartitionError>) {
     let appended = match appended {
         Ok(appended) => appended,
         Err(e) => {
@@ -206,14 +149,14 @@ fn record_result(append: &mut PartitionAppend, broker: &Broker, appended: Result
     append.reply.base_offset = appended.info.first_offset.0;
     append.reply.log_append_time_ms = appended.info.log_append_time.map_or(-1, |time| time.0);
     append.reply.log_start_offset = appended.info.log_start_offset.0;
-    let must_wait = match append.acks {
+    let must_wait = match acks {
         -1 => !appended.is_committed,
         1 => !appended.is_flushed || broker.lease() != Lease::Valid,
         _ => false,
     };
     if must_wait {
         append.pending_commit = Some(PendingCommit {
-            is_acks_all: append.acks == -1,
+            is_acks_all: acks == -1,
             last_offset: appended.info.last_offset,
             leader_epoch: appended.leader_epoch,
         });

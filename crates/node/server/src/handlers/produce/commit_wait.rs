@@ -12,7 +12,8 @@ use crate::broker::Broker;
 
 /// Waits until the append to each partition of a request has been committed or has failed. Appends that are still pending
 /// at the timeout get an error.
-pub(super) async fn wait_for_commits(mut appends: Vec<&mut PartitionAppend>, broker: &Broker, time_left: Duration) {
+pub(super) async fn wait_for_commits(appends: &mut [PartitionAppend], broker: &Broker, time_left: Duration) {
+    let mut appends: Vec<&mut PartitionAppend> = appends.iter_mut().collect();
     appends.retain_mut(|append| !is_complete(append, broker));
     if appends.is_empty() {
         return;

@@ -9,14 +9,14 @@ use std::sync::Arc;
 use klamm_types::ErrorCode;
 
 use super::parsing::{NAMES_MAX, check_records, find_partition};
-use super::state::{CopiedRecords, RequestGroup};
+use super::state::{CopiedRecords, PendingProduce};
 use crate::broker::Broker;
 use crate::session::{RequestedPartition, Session};
 
 /// Returns whether this broker may be about to lead a partition that it has rejected. That is possible if the partition is
 /// still unknown or was only just assigned to this broker.
-pub(super) fn has_pending_partitions(group: &RequestGroup, broker: &Broker) -> bool {
-    let mut errors = group.appends.iter().map(|append| ErrorCode(append.reply.error_code));
+pub(super) fn has_pending_partitions(request: &PendingProduce, broker: &Broker) -> bool {
+    let mut errors = request.appends.iter().map(|append| ErrorCode(append.reply.error_code));
     // Do not wait if very many partitions were rejected. No real client produces to so many new partitions, and looking
     // them up again would stall other connections.
     if errors
@@ -29,24 +29,29 @@ pub(super) fn has_pending_partitions(group: &RequestGroup, broker: &Broker) -> b
     }
     errors.clone().any(is_unknown)
         || errors.any(is_retriable_with_metadata)
-            && !broker.resources.led_partitions(&rejected_partitions(group)).is_empty()
+            && !broker
+                .resources
+                .led_partitions(&rejected_partitions(request))
+                .is_empty()
 }
 
 /// Waits until the metadata has all rejected partitions, or for a timeout, and then looks them up again.
-pub(super) async fn wait_for_partitions(group: &mut RequestGroup, broker: &Arc<Broker>, records: &[CopiedRecords]) {
-    broker.resources.wait_for_partitions(&rejected_partitions(group)).await;
-    group.arrived = broker.io.clock.monotonic();
-    find_rejected(group, broker, records);
+pub(super) async fn wait_for_partitions(request: &mut PendingProduce, broker: &Arc<Broker>, records: &[CopiedRecords]) {
+    broker
+        .resources
+        .wait_for_partitions(&rejected_partitions(request))
+        .await;
+    request.arrived = broker.io.clock.monotonic();
+    find_rejected(request, broker, records);
 }
 
-fn rejected_partitions(group: &RequestGroup) -> Vec<RequestedPartition> {
-    let topics = group.requests.iter().flat_map(|request| &request.topics);
-    let names = topics.flat_map(|topic| {
+fn rejected_partitions(request: &PendingProduce) -> Vec<RequestedPartition> {
+    let names = request.topics.iter().flat_map(|topic| {
         let name = Arc::<str>::from(&*topic.name);
         std::iter::repeat_n((name, topic.id), topic.partitions_count)
     });
     let rejected = names
-        .zip(&group.appends)
+        .zip(&request.appends)
         .filter(|(_, append)| is_retriable_with_metadata(ErrorCode(append.reply.error_code)));
     rejected
         .map(|((name, id), append)| (name, id, append.reply.index))
@@ -54,21 +59,21 @@ fn rejected_partitions(group: &RequestGroup) -> Vec<RequestedPartition> {
 }
 
 /// Looks up the rejected partitions again.
-fn find_rejected(group: &mut RequestGroup, broker: &Arc<Broker>, records: &[CopiedRecords]) {
-    let mut appends = group.appends.iter_mut().zip(records);
-    for request in &group.requests {
-        let session = Session::new(broker, request.call(&group.client));
-        for topic in &request.topics {
-            for (append, (bytes, _)) in appends.by_ref().take(topic.partitions_count) {
-                if is_retriable_with_metadata(ErrorCode(append.reply.error_code)) {
-                    let lookup = find_partition(&session, topic, append.reply.index);
-                    let lookup =
-                        lookup.and_then(|replica| check_records(&group.client, replica, request.to.version, bytes));
-                    append.set_partition(lookup);
-                }
+fn find_rejected(request: &mut PendingProduce, broker: &Arc<Broker>, records: &[CopiedRecords]) {
+    let mut appends = std::mem::take(&mut request.appends);
+    let session = Session::new(broker, request.call());
+    let mut remaining = appends.iter_mut().zip(records);
+    for topic in &request.topics {
+        for (append, (bytes, _)) in remaining.by_ref().take(topic.partitions_count) {
+            if is_retriable_with_metadata(ErrorCode(append.reply.error_code)) {
+                let lookup = find_partition(&session, topic, append.reply.index);
+                append.set_partition(
+                    lookup.and_then(|replica| check_records(&request.client, replica, request.to.version, bytes)),
+                );
             }
         }
     }
+    request.appends = appends;
 }
 
 fn is_unknown(error: ErrorCode) -> bool {

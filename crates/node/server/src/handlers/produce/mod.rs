@@ -4,10 +4,6 @@
 //! topic IDs instead of names in 13. acks is 0 (no response; an error closes the connection), 1 (the leader has the
 //! records) or -1 (all in-sync replicas have them).
 //!
-//! Requests that arrive together are handled together: their batches for one partition are appended in order with one
-//! write, and the responses are sent in request order, each as soon as it is ready. While they wait for replication, the
-//! connection reads and appends further requests of an idempotent producer.
-//!
 //! This file runs the stages in order. Each stage has its own file:
 //!
 //! | stage | action | skipped if |
@@ -18,7 +14,7 @@
 //! | [`schemas`] | validates records against the schema registry | no topic enables it |
 //! | [`mod@append`] | validates and appends the batches, and waits for a slow disk | |
 //! | [`commit_wait`] | waits for replication or a flush | the records are already committed |
-//! | [`response`] | encodes each response | |
+//! | [`response`] | encodes the response | |
 
 mod append;
 mod commit_wait;
@@ -30,7 +26,6 @@ mod schemas;
 mod state;
 mod verification;
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,13 +36,13 @@ use klamm_replica::Submission;
 use self::append::{QueuedAppend, append_all, backlogged, check_within, finish_queued, wait_for_backlogs};
 use self::commit_wait::{is_complete, wait_for_commits};
 use self::metadata_wait::{has_pending_partitions, wait_for_partitions};
-use self::parsing::add_request;
+use self::parsing::parse_request;
 use self::response::respond;
 use self::schemas::{fail_overtaking_batches, fail_remaining, has_validated_topics, run_stage};
-use self::state::{CopiedRecords, RequestGroup};
+use self::state::{CopiedRecords, PendingProduce};
 use self::verification::{StartedVerification, start_verifications, verify_claims};
 use crate::broker::Broker;
-use crate::request::{Client, DeferredResponses, HandlerOutcome, IncomingRequest, RequestError, ResponseBuffer};
+use crate::request::{DeferredResponses, HandlerOutcome, RequestError, ResponseBuffer};
 use crate::session::Session;
 
 pub(crate) use parsing::has_many_names;
@@ -57,96 +52,72 @@ pub(crate) fn handle(
     body: &mut [u8],
     out: &mut ResponseBuffer,
 ) -> Result<HandlerOutcome, RequestError> {
-    let Session { broker, call } = *session;
-    handle_together(broker, call.client, vec![IncomingRequest { call, body }], Ok(()), out)
-}
-
-/// Handles Produce requests that arrived together. If `end` is an error, the connection closes after the responses. An
-/// unparsable request also closes the connection, after the responses to the earlier requests.
-pub(crate) fn handle_together(
-    broker: &Arc<Broker>,
-    client: &Client,
-    requests: Vec<IncomingRequest<'_>>,
-    end: Result<(), RequestError>,
-    out: &mut ResponseBuffer,
-) -> Result<HandlerOutcome, RequestError> {
-    let mut group = RequestGroup {
-        client: client.clone(),
-        arrived: broker.io.clock.monotonic(),
-        requests: VecDeque::with_capacity(requests.len()),
-        appends: VecDeque::with_capacity(requests.len()),
-        end,
-    };
-    let mut records = Vec::with_capacity(requests.len());
-    for request in requests {
-        if let Err(error) = add_request(&mut group, broker, request, &mut records) {
-            group.end = Err(error);
-            break;
-        }
-    }
-    if has_pending_partitions(&group, broker) {
+    let broker = session.broker;
+    let (request, records) = parse_request(session, body)?;
+    if has_pending_partitions(&request, broker) {
         return Ok(HandlerOutcome::defer_responses(wait_and_append(
-            group,
+            request,
             broker.clone(),
             copy_records(records),
         )));
     }
-    let started = start_verifications(&group, broker, records.iter().map(|submission| &*submission.bytes));
+    let started = start_verifications(&request, broker, records.iter().map(|submission| &*submission.bytes));
     if !started.is_empty() {
-        let appending = verify_and_append(group, broker.clone(), started, copy_records(records));
-        return Ok(HandlerOutcome::defer_responses(appending));
+        let is_retried = request.is_retried();
+        let appending = verify_and_append(request, broker.clone(), started, copy_records(records));
+        return Ok(HandlerOutcome::defer_responses(appending).cancel_on_close(is_retried));
     }
-    check_schemas_and_append(group, broker, records, out)
+    check_schemas_and_append(request, broker, records, out)
 }
 
 /// Waits until the metadata has all requested partitions or a timeout expires, and then continues with the append.
 async fn wait_and_append(
-    mut group: RequestGroup,
+    mut request: PendingProduce,
     broker: Arc<Broker>,
     records: Vec<CopiedRecords>,
 ) -> DeferredResponses {
-    wait_for_partitions(&mut group, &broker, &records).await;
-    let started = start_verifications(&group, &broker, records.iter().map(|(bytes, _)| bytes.as_slice()));
-    verify_and_append(group, broker, started, records).await
+    wait_for_partitions(&mut request, &broker, &records).await;
+    let started = start_verifications(&request, &broker, records.iter().map(|(bytes, _)| bytes.as_slice()));
+    verify_and_append(request, broker, started, records).await
 }
 
 /// Verifies with the coordinators that the partitions belong to their transactions, and appends the verified records.
 async fn verify_and_append(
-    mut group: RequestGroup,
+    mut request: PendingProduce,
     broker: Arc<Broker>,
     started: Vec<StartedVerification>,
     mut records: Vec<CopiedRecords>,
 ) -> DeferredResponses {
-    verify_claims(&mut group, &broker, started).await;
+    verify_claims(&mut request, &broker, started).await;
     let mut responses = ResponseBuffer::default();
-    let next = check_schemas_and_append(group, &broker, to_submissions(&mut records), &mut responses);
+    let next = check_schemas_and_append(request, &broker, to_submissions(&mut records), &mut responses);
     DeferredResponses { responses, next }
 }
 
 /// Validates the schemas of the topics that require it, and continues with the append.
 fn check_schemas_and_append(
-    mut group: RequestGroup,
+    mut request: PendingProduce,
     broker: &Arc<Broker>,
     mut records: Vec<Submission<'_>>,
     out: &mut ResponseBuffer,
 ) -> Result<HandlerOutcome, RequestError> {
-    if has_validated_topics(&group) {
-        fail_overtaking_batches(&mut group, broker, &records);
-        if !run_stage(&mut group, broker, &mut records, Stage::Inline) {
+    if has_validated_topics(&request) {
+        fail_overtaking_batches(&mut request, broker, &records);
+        if !run_stage(&mut request, broker, &mut records, Stage::Inline) {
             return Ok(offload_schemas(
-                group,
+                request,
                 broker.clone(),
                 copy_records(records),
                 Stage::Offloaded,
             ));
         }
     }
-    validate_and_append(group, broker, records, out)
+    validate_and_append(request, broker, records, out)
 }
 
 /// Runs a stage of schema validation on another thread, and continues with the next stage or the append.
 fn offload_schemas(
-    mut group: RequestGroup,
+    mut request: PendingProduce,
     broker: Arc<Broker>,
     mut records: Vec<CopiedRecords>,
     stage: Stage,
@@ -154,21 +125,21 @@ fn offload_schemas(
     let job_broker = broker.clone();
     let job = move || {
         let mut batches = to_submissions(&mut records);
-        let is_complete = run_stage(&mut group, &job_broker, &mut batches, stage);
+        let is_complete = run_stage(&mut request, &job_broker, &mut batches, stage);
         let results: Vec<_> = batches.into_iter().map(|batch| batch.checked).collect();
         for ((_, checked), result) in records.iter_mut().zip(results) {
             *checked = result;
         }
-        (group, records, is_complete)
+        (request, records, is_complete)
     };
     HandlerOutcome::offload(async move {
-        let (group, mut records, is_complete) = broker.io.disk_threads.compute(job).await;
+        let (request, mut records, is_complete) = broker.io.disk_threads.compute(job).await;
         let mut responses = ResponseBuffer::default();
         let next = if is_complete {
-            validate_and_append(group, &broker, to_submissions(&mut records), &mut responses)
+            validate_and_append(request, &broker, to_submissions(&mut records), &mut responses)
         } else {
             assert_eq!(stage, Stage::Offloaded, "the last stage must give every batch a result");
-            Ok(defer_until_registry_is_current(group, broker, records))
+            Ok(defer_until_registry_is_current(request, broker, records))
         };
         DeferredResponses { responses, next }
     })
@@ -176,116 +147,106 @@ fn offload_schemas(
 
 /// Waits for the registry's barrier. The connection releases its request memory, which the registry's own requests need.
 fn defer_until_registry_is_current(
-    mut group: RequestGroup,
+    mut request: PendingProduce,
     broker: Arc<Broker>,
     mut records: Vec<CopiedRecords>,
 ) -> HandlerOutcome {
     // Half of the timeout remains for replication, and for the response to arrive before the producer stops waiting.
-    let timeout = group
-        .requests
-        .front()
-        .map_or(Duration::ZERO, |request| request.timeout / 2);
+    let timeout = request.timeout / 2;
     HandlerOutcome::defer_responses(async move {
         let barrier = broker.schema_validator.barrier(timeout.max(BARRIER_TIMEOUT_MIN)).await;
         let mut responses = ResponseBuffer::default();
         let next = match barrier {
-            Ok(()) => Ok(offload_schemas(group, broker, records, Stage::AfterBarrier)),
+            Ok(()) => Ok(offload_schemas(request, broker, records, Stage::AfterBarrier)),
             Err(reason) => {
                 let mut batches = to_submissions(&mut records);
-                fail_remaining(&mut group, &broker, &mut batches, &reason);
-                validate_and_append(group, &broker, batches, &mut responses)
+                fail_remaining(&mut request, &broker, &mut batches, &reason);
+                validate_and_append(request, &broker, batches, &mut responses)
             }
         };
         DeferredResponses { responses, next }
     })
 }
 
-/// Appends the records of all partitions and writes the responses that are ready.
+/// Appends the records of all partitions and writes the response if it is ready.
 fn validate_and_append(
-    mut group: RequestGroup,
+    mut request: PendingProduce,
     broker: &Arc<Broker>,
     mut records: Vec<Submission<'_>>,
     out: &mut ResponseBuffer,
 ) -> Result<HandlerOutcome, RequestError> {
+    let is_retried = request.is_retried();
     let mut budget = Budget::default();
-    let mut appends = group.appends.iter().zip(&mut records);
+    let mut appends = request.appends.iter().zip(&mut records);
     if !appends.all(|(append, records)| backlogged(append).is_none() && check_within(append, &mut budget, records)) {
         // The disk or the validation may be slow, so keep serving the other connections.
-        return Ok(HandlerOutcome::offload(append_offloaded(
-            group,
-            broker.clone(),
-            copy_records(records),
-        )));
+        let appending = append_offloaded(request, broker.clone(), copy_records(records));
+        return Ok(HandlerOutcome::offload(appending).cancel_on_close(is_retried));
     }
-    let queued = append_all(broker, &mut group, records);
+    let queued = append_all(broker, &mut request, records);
     if !queued.is_empty() {
-        return Ok(HandlerOutcome::offload(finish_appends(group, broker.clone(), queued)));
+        let finishing = finish_appends(request, broker.clone(), queued);
+        return Ok(HandlerOutcome::offload(finishing).cancel_on_close(is_retried));
     }
-    write_responses(group, broker, out)
+    write_response(request, broker, out)
 }
 
 /// Waits for saturated disks, and then validates and appends the records of all partitions on another thread.
 async fn append_offloaded(
-    mut group: RequestGroup,
+    mut request: PendingProduce,
     broker: Arc<Broker>,
     mut records: Vec<CopiedRecords>,
 ) -> DeferredResponses {
-    wait_for_backlogs(&mut group, &broker, &records).await;
+    wait_for_backlogs(&mut request, &broker, &records).await;
     let job_broker = broker.clone();
     let job = move || {
-        let queued = append_all(&job_broker, &mut group, to_submissions(&mut records));
-        (group, queued)
+        let queued = append_all(&job_broker, &mut request, to_submissions(&mut records));
+        (request, queued)
     };
-    let (group, queued) = broker.io.disk_threads.compute(job).await;
-    finish_appends(group, broker, queued).await
+    let (request, queued) = broker.io.disk_threads.compute(job).await;
+    finish_appends(request, broker, queued).await
 }
 
-/// Waits for the queued appends, and writes the responses that are ready.
-async fn finish_appends(mut group: RequestGroup, broker: Arc<Broker>, queued: Vec<QueuedAppend>) -> DeferredResponses {
+/// Waits for the queued appends, and writes the response if it is ready.
+async fn finish_appends(
+    mut request: PendingProduce,
+    broker: Arc<Broker>,
+    queued: Vec<QueuedAppend>,
+) -> DeferredResponses {
     if !queued.is_empty() {
-        finish_queued(&broker, group.appends.make_contiguous(), queued).await;
+        finish_queued(&broker, &mut request, queued).await;
         // As in Kafka, the producer's timeout limits the wait for the followers, and not for the leader's disk.
-        group.arrived = broker.io.clock.monotonic();
+        request.arrived = broker.io.clock.monotonic();
     }
     let mut responses = ResponseBuffer::default();
-    let next = write_responses(group, &broker, &mut responses);
+    let next = write_response(request, &broker, &mut responses);
     DeferredResponses { responses, next }
 }
 
-/// Writes the responses in request order. As soon as one response must wait, that response and all later responses are
-/// deferred.
-fn write_responses(
-    mut group: RequestGroup,
+/// Writes the response, or defers it until the records are committed.
+fn write_response(
+    mut request: PendingProduce,
     broker: &Arc<Broker>,
     out: &mut ResponseBuffer,
 ) -> Result<HandlerOutcome, RequestError> {
-    while let Some(request) = group.requests.front() {
-        let mut appends = group.appends.iter_mut().take(request.partitions_count());
-        if !appends.all(|append| is_complete(append, broker)) {
-            return Ok(defer_until_committed(group, broker.clone()));
-        }
-        if let Some(request) = group.requests.pop_front() {
-            respond(request, broker, &group.client, &mut group.appends, out)?;
-        }
+    if request.appends.iter_mut().all(|append| is_complete(append, broker)) {
+        return respond(request, broker, out).map(|()| HandlerOutcome::Done);
     }
-    group.end.map(|()| HandlerOutcome::Done)
-}
-
-fn defer_until_committed(mut group: RequestGroup, broker: Arc<Broker>) -> HandlerOutcome {
+    let broker = broker.clone();
     let waiting = broker.metrics.waiting_produces.increment_scoped();
-    HandlerOutcome::defer_commit(group.allows_pipelining(), async move {
-        if let Some(first) = group.requests.front() {
-            let time_left = group.arrived.plus(first.timeout).since(broker.io.clock.monotonic());
-            let appends = group.appends.iter_mut().take(first.partitions_count());
-            wait_for_commits(appends.collect(), &broker, time_left).await;
-            let latency = broker.io.clock.monotonic().since(group.arrived);
-            broker.metrics.commit_latency.record(latency);
-        }
+    Ok(HandlerOutcome::defer_responses(async move {
+        let clock = &broker.io.clock;
+        let time_left = request.arrived.plus(request.timeout).since(clock.monotonic());
+        wait_for_commits(&mut request.appends, &broker, time_left).await;
+        broker
+            .metrics
+            .commit_latency
+            .record(clock.monotonic().since(request.arrived));
         drop(waiting);
         let mut responses = ResponseBuffer::default();
-        let next = write_responses(group, &broker, &mut responses);
+        let next = respond(request, &broker, &mut responses).map(|()| HandlerOutcome::Done);
         DeferredResponses { responses, next }
-    })
+    }))
 }
 
 /// Copies records that must outlive their request.

@@ -13,31 +13,27 @@ use klamm_records::{BatchError, BatchHeader};
 use klamm_replica::{Partition, Submission};
 use klamm_types::{ErrorCode, PartitionId, ProducerEpoch, ProducerId, Uuid};
 
-use super::state::{PartitionAppend, PendingRequest, RequestGroup, RequestedTopic};
+use super::state::{PartitionAppend, PendingProduce, RequestedTopic};
 use crate::audit::AUDIT_CLIENT;
 use crate::authorization::Operation;
-use crate::broker::Broker;
 use crate::error_code::Failure;
 use crate::internal_topics::AUDIT_TOPIC;
-use crate::request::{Client, IncomingRequest, RequestError, keep_last_records};
+use crate::request::{Client, RequestError, keep_last_records};
 use crate::session::{Session, Topic};
 
-/// Parses a request, adds its partitions to the group and their records to `records`, and applies the checks that do
-/// not need the log.
-pub(super) fn add_request<'a>(
-    group: &mut RequestGroup,
-    broker: &Arc<Broker>,
-    request: IncomingRequest<'a>,
-    records: &mut Vec<Submission<'a>>,
-) -> Result<(), RequestError> {
-    let IncomingRequest { call, body } = request;
-    let session = Session::new(broker, call);
+/// Parses a request, and applies the checks that do not need the log. Also returns the records of each partition.
+pub(super) fn parse_request<'a>(
+    session: &Session<'_>,
+    body: &'a mut [u8],
+) -> Result<(PendingProduce, Vec<Submission<'a>>), RequestError> {
+    let Session { broker, call } = *session;
+    let arrived = broker.io.clock.monotonic();
     let quota_throttle_ms = broker.quotas.charge_produce(call, body.len() as f64);
     let mut parsed = ProduceRequestRef::decode(&mut Decoder::new(body), call.version)?;
     keep_last_records(&mut parsed.topic_data);
-    let request_error = check_request(&session, &parsed);
+    let request_error = check_request(session, &parsed);
     let mut topics = Vec::with_capacity(parsed.topic_data.len());
-    let mut is_idempotent = true;
+    let mut appends = Vec::with_capacity(parsed.topic_data.len());
     let mut ranges = Vec::with_capacity(parsed.topic_data.len());
     for topic in &parsed.topic_data {
         topics.push(RequestedTopic {
@@ -45,25 +41,23 @@ pub(super) fn add_request<'a>(
             id: topic.topic_id,
             partitions_count: topic.partition_data.len(),
         });
-        let authorized = authorize_topic(&session, topic.name, topic.topic_id);
+        let authorized = authorize_topic(session, topic.name, topic.topic_id);
         for partition in &topic.partition_data {
             let bytes = partition.records.unwrap_or_default();
-            is_idempotent &= matches!(BatchHeader::parse(bytes), Ok(Some(header)) if header.magic() == 2 && header.producer_id().0 >= 0);
             let lookup = match request_error {
                 Some(code) => Err(Failure::bare(code)),
-                None => locate(&session, authorized, partition.index),
+                None => locate(session, authorized, partition.index),
             };
             let lookup = lookup.and_then(|replica| check_records(call.client, replica, call.version, bytes));
-            group
-                .appends
-                .push_back(PartitionAppend::new(partition.index, parsed.acks, lookup));
+            appends.push(PartitionAppend::new(partition.index, lookup));
             ranges.push(range_within(body, bytes).unwrap_or_default());
         }
     }
-    group.requests.push_back(PendingRequest {
+    let request = PendingProduce {
+        client: call.client.clone(),
         to: call.to,
         acks: parsed.acks,
-        is_idempotent,
+        arrived,
         timeout: Duration::from_millis(u64::try_from(parsed.timeout_ms).unwrap_or(0)),
         quota_throttle_ms,
         transactional_id: parsed
@@ -71,10 +65,11 @@ pub(super) fn add_request<'a>(
             .filter(|_| request_error.is_none())
             .map(Arc::from),
         topics,
-    });
+        appends,
+    };
     let mut rest = RemainingBytes { bytes: body, start: 0 };
-    records.extend(ranges.into_iter().map(|range| Submission::from(rest.take(range))));
-    Ok(())
+    let records = ranges.into_iter().map(|range| Submission::from(rest.take(range)));
+    Ok((request, records.collect()))
 }
 
 /// Returns whether the request in `frame` names more than [`NAMES_MAX`] topics and partitions.

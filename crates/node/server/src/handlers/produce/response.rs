@@ -1,6 +1,5 @@
-//! Stage 7 of Produce: builds the response to one request.
+//! Stage 7 of Produce: builds the response.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use klamm_protocol::messages::produce_response::{
@@ -9,25 +8,23 @@ use klamm_protocol::messages::produce_response::{
 use klamm_types::{ErrorCode, PartitionId, TopicName, Uuid};
 
 use super::rejection_log::log_rejection;
-use super::state::{PartitionAppend, PendingRequest, RequestedTopic};
+use super::state::{PendingProduce, RequestedTopic};
 use crate::authorization::Operation;
 use crate::broker::Broker;
 use crate::fetch_session::TopicRef;
 use crate::handlers::current_leader::{CurrentLeader, report_leader};
-use crate::request::{Client, RequestError, ResponseBuffer};
+use crate::request::{RequestError, ResponseBuffer};
 use crate::session::Session;
 
-/// Writes the response from the leading entries of `appends`, which belong to this request.
 pub(super) fn respond(
-    mut request: PendingRequest,
+    mut request: PendingProduce,
     broker: &Arc<Broker>,
-    client: &Client,
-    appends: &mut VecDeque<PartitionAppend>,
     out: &mut ResponseBuffer,
 ) -> Result<(), RequestError> {
     let mut failures = 0;
-    let request_appends = appends.iter().take(request.partitions_count());
-    let throttle_ms = request_appends.map(|append| append.throttle_ms).max().unwrap_or(0);
+    let throttle_times = request.appends.iter().map(|append| append.throttle_ms);
+    let throttle_ms = throttle_times.max().unwrap_or(0);
+    let mut appends = std::mem::take(&mut request.appends).into_iter();
     let mut response = ProduceResponse {
         throttle_time_ms: i32::try_from(throttle_ms)
             .unwrap_or(i32::MAX)
@@ -36,11 +33,10 @@ pub(super) fn respond(
         ..Default::default()
     };
     for topic in std::mem::take(&mut request.topics) {
-        let count = topic.partitions_count.min(appends.len());
-        let replies = appends.drain(..count).map(|append| {
+        let replies = appends.by_ref().take(topic.partitions_count).map(|append| {
             if append.reply.error_code != 0 {
                 failures += 1;
-                log_rejection(broker, client, &topic, &append, failures);
+                log_rejection(broker, &request.client, &topic, &append, failures);
             }
             append.reply
         });
@@ -48,7 +44,7 @@ pub(super) fn respond(
         for failed in partition_responses.iter_mut().filter(|reply| reply.error_code != 0) {
             let error = ErrorCode(failed.error_code);
             if error == ErrorCode::NOT_LEADER_OR_FOLLOWER && request.to.version >= FIRST_VERSION_WITH_LEADERS {
-                add_current_leader(&request, broker, client, &topic, failed, &mut response.node_endpoints);
+                add_current_leader(&request, broker, &topic, failed, &mut response.node_endpoints);
             }
         }
         response.responses.push(TopicProduceResponse {
@@ -72,9 +68,8 @@ pub(super) fn respond(
 }
 
 fn add_current_leader(
-    request: &PendingRequest,
+    request: &PendingProduce,
     broker: &Arc<Broker>,
-    client: &Client,
     topic: &RequestedTopic,
     reply: &mut PartitionProduceResponse,
     endpoints: &mut Vec<NodeEndpoint>,
@@ -83,7 +78,7 @@ fn add_current_leader(
         Uuid::ZERO => TopicRef::Name(TopicName::new(&topic.name)),
         id => TopicRef::Id(id),
     };
-    let session = Session::new(broker, request.call(client));
+    let session = Session::new(broker, request.call());
     let index = PartitionId(reply.index);
     let Some(leader) = CurrentLeader::find(&session, &topic, index, Operation::Write) else {
         return;

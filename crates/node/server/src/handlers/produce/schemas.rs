@@ -3,15 +3,13 @@
 //! The same pass over the records applies Kafka's rules, and the append uses its result. The log reports a rejection,
 //! because only the log knows whether the batch is a retry. No batch is appended until all batches have a result.
 
-use std::collections::BTreeMap;
-
 use klamm_records::BatchHeader;
 use klamm_records::validate::Budget;
 use klamm_registry_runtime::validation::{SchemaInspector, Stage, ValidatedTopic, ValidationPass};
 use klamm_replica::{Partition, Submission};
-use klamm_types::{ErrorCode, TopicPartition};
+use klamm_types::ErrorCode;
 
-use super::state::{PartitionAppend, RequestGroup};
+use super::state::{PartitionAppend, PendingProduce};
 use crate::broker::Broker;
 use crate::error_code::{Failure, map_partition_error};
 
@@ -22,18 +20,18 @@ enum Outcome {
     Failed(Failure),
 }
 
-pub(super) fn has_validated_topics(group: &RequestGroup) -> bool {
-    let mut partitions = group.appends.iter().flat_map(|append| &append.partition);
+pub(super) fn has_validated_topics(request: &PendingProduce) -> bool {
+    let mut partitions = request.appends.iter().flat_map(|append| &append.partition);
     partitions.any(|partition| partition.validates_schemas())
 }
 
 /// Fails the batches that were already in flight when an earlier batch of their producer could not be validated.
-pub(super) fn fail_overtaking_batches(group: &mut RequestGroup, broker: &Broker, records: &[Submission<'_>]) {
-    let mut retries = group.client.expected_retries.lock();
+pub(super) fn fail_overtaking_batches(request: &mut PendingProduce, broker: &Broker, records: &[Submission<'_>]) {
+    let mut retries = request.client.expected_retries.lock();
     if retries.is_empty() {
         return;
     }
-    for (append, batch) in group.appends.iter_mut().zip(records) {
+    for (append, batch) in request.appends.iter_mut().zip(records) {
         if let (Some(partition), Ok(Some(header))) = (&append.partition, BatchHeader::parse(batch.bytes))
             && !retries.admit(partition.name(), &header)
         {
@@ -48,7 +46,7 @@ pub(super) fn fail_overtaking_batches(group: &mut RequestGroup, broker: &Broker,
 
 /// Validates the batches that have no result yet. Returns `false` if any of them needs the next stage.
 pub(super) fn run_stage(
-    group: &mut RequestGroup,
+    request: &mut PendingProduce,
     broker: &Broker,
     records: &mut [Submission<'_>],
     stage: Stage,
@@ -56,7 +54,7 @@ pub(super) fn run_stage(
     let pass = broker.schema_validator.start_pass(stage);
     let mut budget = (stage == Stage::Inline).then(Budget::default);
     let mut is_complete = true;
-    decide_remaining(group, broker, records, |partition, batch| {
+    decide_remaining(request, broker, records, |partition, batch| {
         if stage == Stage::Inline && !is_complete {
             return Outcome::NeedsNextStage;
         }
@@ -68,33 +66,33 @@ pub(super) fn run_stage(
 }
 
 /// Fails the batches that have no result yet with a retriable error.
-pub(super) fn fail_remaining(group: &mut RequestGroup, broker: &Broker, records: &mut [Submission<'_>], reason: &str) {
-    decide_remaining(group, broker, records, |_, _| Outcome::Failed(undecided(reason)));
+pub(super) fn fail_remaining(
+    request: &mut PendingProduce,
+    broker: &Broker,
+    records: &mut [Submission<'_>],
+    reason: &str,
+) {
+    decide_remaining(request, broker, records, |_, _| Outcome::Failed(undecided(reason)));
 }
 
-/// Calls `decide` for each batch that still needs schema validation. A failure also applies to the later batches of the
-/// partition, which must not be appended ahead of the retry.
+/// Calls `decide` for each batch that still needs schema validation.
 fn decide_remaining(
-    group: &mut RequestGroup,
+    request: &mut PendingProduce,
     broker: &Broker,
     records: &mut [Submission<'_>],
     mut decide: impl FnMut(&Partition, &mut Submission<'_>) -> Outcome,
 ) {
-    let mut failures = BTreeMap::<TopicPartition, Failure>::new();
-    for (append, batch) in group.appends.iter_mut().zip(records) {
+    for (append, batch) in request.appends.iter_mut().zip(records) {
         let Some(partition) = &append.partition else {
             continue;
         };
-        if let Some(failure) = failures.get(partition.name()) {
-            fail(append, broker, failure.clone());
-        } else if batch.checked.is_none()
+        if batch.checked.is_none()
             && partition.validates_schemas()
             && let Outcome::Failed(failure) = decide(partition, batch)
         {
             if let (UNDECIDED, Ok(Some(header))) = (failure.code, BatchHeader::parse(batch.bytes)) {
-                group.client.expected_retries.lock().insert(partition.name(), &header);
+                request.client.expected_retries.lock().insert(partition.name(), &header);
             }
-            failures.insert(partition.name().clone(), failure.clone());
             fail(append, broker, failure);
         }
     }
@@ -134,10 +132,7 @@ fn fail(append: &mut PartitionAppend, broker: &Broker, failure: Failure) {
     }
     // The append keeps no partition after a failure, so that later stages skip it.
     if let Some(partition) = append.partition.take() {
-        broker
-            .metrics
-            .topics
-            .count_produces(&partition, std::iter::once(failure.code.0));
+        broker.metrics.topics.count_produce(&partition, failure.code);
     }
     append.reject(failure);
 }

@@ -1,6 +1,5 @@
-//! The state that the stages of Produce pass on: the requests that arrived together, and each of their partitions.
+//! The state that the stages of Produce pass on: the request, and each of its partitions.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,32 +12,24 @@ use klamm_replica::Partition;
 use klamm_types::{LeaderEpoch, Offset, Uuid};
 
 use crate::error_code::Failure;
-use crate::request::{Call, Client, ReplyTo, RequestError};
+use crate::request::{Call, Client, ReplyTo};
 
-/// A group of Produce requests that arrived together, tracked until the last response.
-pub(super) struct RequestGroup {
+/// A Produce request that has no response yet.
+pub(super) struct PendingProduce {
     pub(super) client: Client,
+    pub(super) to: ReplyTo,
+    /// How many replicas must have the records; -1 for all that are in sync.
+    pub(super) acks: i16,
     /// The start of the producer's timeout.
     pub(super) arrived: Monotonic,
-    /// The requests without a response yet, in order.
-    pub(super) requests: VecDeque<PendingRequest>,
-    /// The partitions of all these requests, in the same order.
-    pub(super) appends: VecDeque<PartitionAppend>,
-    /// The error that closes the connection after the last response, if any.
-    pub(super) end: Result<(), RequestError>,
-}
-
-pub(super) struct PendingRequest {
-    pub(super) to: ReplyTo,
-    pub(super) acks: i16,
-    /// Whether every batch has a producer ID.
-    pub(super) is_idempotent: bool,
     pub(super) timeout: Duration,
     /// The quota throttle time.
     pub(super) quota_throttle_ms: i32,
     /// The transactional ID, which is set only if the client is authorized to use it.
     pub(super) transactional_id: Option<Arc<str>>,
     pub(super) topics: Vec<RequestedTopic>,
+    /// The partitions of all topics, in the same order.
+    pub(super) appends: Vec<PartitionAppend>,
 }
 
 /// A topic as the request names it.
@@ -52,8 +43,6 @@ pub(super) struct RequestedTopic {
 pub(super) struct PartitionAppend {
     /// The target partition, or `None` if the records were already rejected.
     pub(super) partition: Option<Arc<Partition>>,
-    /// How many replicas must have the records; -1 for all that are in sync.
-    pub(super) acks: i16,
     /// The appended records that are not yet committed.
     pub(super) pending_commit: Option<PendingCommit>,
     pub(super) reply: PartitionProduceResponse,
@@ -75,44 +64,28 @@ pub(super) struct PendingCommit {
 /// Records copied out of their request, with the validation result if they were already validated.
 pub(super) type CopiedRecords = (Vec<u8>, Option<klamm_log::Result<CheckedBatch>>);
 
-impl RequestGroup {
-    /// Returns whether later requests may be appended before these have responses, none of which mutes or closes the connection.
-    /// The producer must be idempotent, because a leader change makes it retry every request that waits for its commit.
-    pub(super) fn allows_pipelining(&self) -> bool {
-        self.end.is_ok()
-            && self
-                .requests
-                .iter()
-                .all(|request| request.acks == -1 && request.is_idempotent && request.quota_throttle_ms == 0)
-            && self
-                .appends
-                .iter()
-                .all(|append| append.throttle_ms == 0 && append.reply.error_code == 0)
-    }
-}
-
-impl PendingRequest {
-    pub(super) fn partitions_count(&self) -> usize {
-        self.topics.iter().map(|topic| topic.partitions_count).sum()
+impl PendingProduce {
+    /// Returns whether the producer learns that the request has failed if its connection closes.
+    pub(super) fn is_retried(&self) -> bool {
+        self.acks != 0
     }
 
     /// Reconstructs the request's [`Call`], without a client ID.
-    pub(super) fn call<'a>(&self, client: &'a Client) -> Call<'a> {
+    pub(super) fn call(&self) -> Call<'_> {
         Call {
             api: ApiKey::Produce,
             version: self.to.version,
             to: self.to,
-            client,
+            client: &self.client,
             client_id: None,
         }
     }
 }
 
 impl PartitionAppend {
-    pub(super) fn new(index: i32, acks: i16, lookup: Result<Arc<Partition>, Failure>) -> Self {
+    pub(super) fn new(index: i32, lookup: Result<Arc<Partition>, Failure>) -> Self {
         let mut append = Self {
             partition: None,
-            acks,
             pending_commit: None,
             reply: PartitionProduceResponse {
                 index,
