@@ -283,7 +283,9 @@ metrics! {
         Some("kafka.server:type=ShareSessionCache,name=ShareSessionEvictionsPerSec"),
         "Number of share sessions evicted because their connection closed";
     PRODUCER_IDS_MAX "klamm_producer_id_count_max" None,
-        "Number of producer IDs at which this broker assigns no new ones: klamm.producer.id.max.count";
+        "Number of producer IDs from which this broker may reject new producers: klamm.producer.id.max.count";
+    PRODUCER_ID_CLIENTS "klamm_producer_id_clients" None,
+        "Number of clients whose new producer IDs this broker counts; beyond 10,000, they share one count";
     PRODUCER_ID_REJECTIONS "klamm_producer_id_rejections_total" None,
         "Number of InitProducerId requests that were rejected because this broker has too many producer IDs";
     TOPIC_CREATIONS "klamm_topic_creations" None, "Number of automatic topic creations in progress";

@@ -77,8 +77,17 @@ impl LogLevels for Levels {
 
 /// Runs `test` against a new node with `extra_properties` added to its properties file.
 pub(crate) fn with_node<F: Future<Output = ()>>(extra_properties: &str, test: impl FnOnce(Node) -> F) {
+    with_memory_limit(None, extra_properties, test);
+}
+
+/// Like [`with_node`], in a cgroup with this memory limit in bytes.
+pub(crate) fn with_memory_limit<F: Future<Output = ()>>(
+    memory_limit: Option<u64>,
+    extra_properties: &str,
+    test: impl FnOnce(Node) -> F,
+) {
     sim::run(1, |simulation| async move {
-        test(Node::start(&simulation, config(extra_properties)).await).await
+        test(Node::start(&simulation, config(extra_properties), memory_limit).await).await
     });
 }
 
@@ -154,9 +163,12 @@ fn registry(io: &Io, metadata: &MetadataCache) -> Registry {
 }
 
 impl Node {
-    async fn start(simulation: &Simulation, config: Arc<NodeConfig>) -> Self {
+    async fn start(simulation: &Simulation, config: Arc<NodeConfig>, memory_limit: Option<u64>) -> Self {
         let host = simulation.host("node");
-        let io = host.io();
+        let io = Io {
+            memory_limit,
+            ..host.io()
+        };
         format_disk(&io, config.properties().get("controller.quorum.voters").is_none());
         let started_at = io.clock.monotonic();
         let quorum = Quorum::start(&io, quorum_config(&config)).await.unwrap();

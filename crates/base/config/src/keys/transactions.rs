@@ -35,7 +35,7 @@ keys! {
         high("add.partitions.to.txn.retry.backoff.max.ms", "100").at_least(0);
     /// Time after which the state of an idle producer ID expires.
     PRODUCER_ID_EXPIRATION_MS: i32 = low("producer.id.expiration.ms", "86400000").at_least(1).cluster_wide();
-    /// Number of producer IDs, summed over this broker's partitions, at which it assigns no new ones; -1 for no limit.
+    /// Number of producer IDs, summed over this broker's partitions, from which it rejects the clients that create the most; -1 for no limit.
     KLAMM_PRODUCER_ID_MAX_COUNT: i64 = low("klamm.producer.id.max.count", "-1").at_least(-1).internal();
     /// Interval between checks for expired producer IDs.
     PRODUCER_ID_EXPIRATION_CHECK_INTERVAL_MS: i32 =

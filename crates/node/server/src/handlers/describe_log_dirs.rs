@@ -88,7 +88,10 @@ pub(crate) fn handle(
                 if StorageReport::is_requested(&request) {
                     let report = storage_report(&broker, &replicas);
                     response.unknown_tagged_fields.push(report.to_tagged_field());
-                    let notes = StorageReport::notes_to_tagged_field(&replicas.storage_notes());
+                    let mut notes = replicas.storage_notes();
+                    let limit = broker.producer_limit.as_ref();
+                    notes.extend(limit.and_then(|limit| limit.describe(replicas.producer_count())));
+                    let notes = StorageReport::notes_to_tagged_field(&notes);
                     let problems = StorageReport::problems_to_tagged_field(&replicas.storage_problems());
                     response.unknown_tagged_fields.extend([notes, problems]);
                 }

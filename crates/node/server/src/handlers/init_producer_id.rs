@@ -61,7 +61,9 @@ fn check(session: &Session<'_>, request: &InitProducerIdRequest) -> Result<Optio
             return Err(ErrorCode::INVALID_REQUEST);
         }
         if let Some(limit) = &session.broker.producer_limit {
-            limit.check(session.broker.resources.producer_count())?;
+            let expiration = session.broker.configs.node().duration(keys::PRODUCER_ID_EXPIRATION_MS);
+            let count = session.broker.resources.producer_count();
+            limit.admit(session.call.client, count, expiration)?;
         }
         return Ok(None);
     };

@@ -1,26 +1,47 @@
-//! Limits the memory of producer state by assigning no new producer IDs while a broker has too many.
+//! Limits the memory of producer state: while a broker is at its limit, it assigns no producer ID to the clients that have taken
+//! the most.
 //!
-//! The limit never removes state or rejects a batch, because either could duplicate or reorder records. See
+//! The limit never removes a producer or rejects a batch, because either could duplicate or reorder records. See
 //! docs/decisions/0038-memory-limits.md.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
 
 use klamm_config::{NodeConfig, keys};
 use klamm_io::metrics::{Counter, Gauge};
-use klamm_io::{Clock, Io, LogRateLimiter};
+use klamm_io::{Io, LogRateLimiter, Monotonic};
 use klamm_types::ErrorCode;
+use parking_lot::Mutex;
 
 use crate::metrics;
+use crate::request::Client;
 
 #[derive(Debug)]
 pub(crate) struct ProducerLimit {
+    io: Io,
     count_max: usize,
+    /// Whether the operator has set the count, so that it applies even while memory is free.
+    is_explicit: bool,
+    assigned: Mutex<AssignedIds>,
     /// Keeps the limit's metric registered.
     _count_max_gauge: Gauge,
+    clients_gauge: Gauge,
     rejections: Counter,
     log_limiter: LogRateLimiter,
-    clock: Arc<dyn Clock>,
 }
+
+/// The number of producer IDs that each client has recently received from this broker.
+#[derive(Debug, Default)]
+struct AssignedIds {
+    counts: BTreeMap<ClientKey, u64>,
+    total: u64,
+    halved_at: Monotonic,
+}
+
+/// A client's address and principal. Client IDs are no use, because the Java producer numbers them. `None` stands for all clients
+/// that exceed [`CLIENTS_MAX`].
+type ClientKey = Option<(IpAddr, String)>;
 
 impl ProducerLimit {
     /// Returns the limit of `klamm.producer.id.max.count`, or `None` if producer IDs are unlimited.
@@ -31,32 +52,149 @@ impl ProducerLimit {
         let count_max_gauge = io.metrics.gauge(&metrics::PRODUCER_IDS_MAX, Vec::new());
         count_max_gauge.set(configured);
         Some(Self {
+            io: io.clone(),
             count_max,
+            is_explicit: config.properties().contains(keys::KLAMM_PRODUCER_ID_MAX_COUNT.name()),
+            assigned: Mutex::new(AssignedIds {
+                halved_at: io.clock.monotonic(),
+                ..AssignedIds::default()
+            }),
             _count_max_gauge: count_max_gauge,
+            clients_gauge: io.metrics.gauge(&metrics::PRODUCER_ID_CLIENTS, Vec::new()),
             rejections: io.metrics.counter(&metrics::PRODUCER_ID_REJECTIONS, Vec::new()),
             log_limiter: LogRateLimiter::new(),
-            clock: io.clock.clone(),
         })
     }
 
-    /// Checks whether a broker with `count` producer IDs may assign another one. Fails with COORDINATOR_LOAD_IN_PROGRESS,
-    /// which Kafka also returns while it has no ID to assign, so clients retry it.
-    pub(crate) fn check(&self, count: usize) -> Result<(), ErrorCode> {
-        if count < self.count_max {
+    /// Checks whether a broker with `count` producer IDs may assign another one to `client`, and counts it. Fails with
+    /// POLICY_VIOLATION, because the Java producer retries a retriable error for ever without reporting it.
+    pub(crate) fn admit(&self, client: &Client, count: usize, expiration: Duration) -> Result<(), ErrorCode> {
+        let is_reached = self.is_reached(count);
+        let now = self.io.clock.monotonic();
+        let key = (client.peer.ip(), client.principal.to_string());
+        let mut assigned = self.assigned.lock();
+        assigned.decay(now, expiration);
+        let is_admitted = assigned.try_add(Some(key), is_reached);
+        self.clients_gauge.set(assigned.counts.len() as i64);
+        drop(assigned);
+        if is_admitted {
             return Ok(());
         }
         self.rejections.add(1);
-        if self.log_limiter.is_due(self.clock.monotonic()) {
+        if self.log_limiter.is_due(now) {
             tracing::warn!(
-                count,
-                limit = self.count_max,
-                "new idempotent producers must wait, because this broker has too many producer IDs; reuse producers, lower \
-                 producer.id.expiration.ms or raise klamm.producer.id.max.count"
+                peer = %client.peer, principal = %client.principal, count,
+                "rejecting a new idempotent producer, because this broker has too many producer IDs and this client has \
+                 created many of them; {}",
+                self.remedy()
             );
         }
-        Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)
+        Err(ErrorCode::POLICY_VIOLATION)
+    }
+
+    /// Returns a clause whose subject is the broker, if it is at the limit with `count` producer IDs.
+    pub(crate) fn describe(&self, count: usize) -> Option<String> {
+        if !self.is_reached(count) {
+            return None;
+        }
+        let assigned = self.assigned.lock();
+        let example = match assigned.counts.iter().max_by_key(|(_, count)| **count) {
+            Some((Some((address, principal)), _)) => format!(", such as {} at {address}", principal.escape_debug()),
+            _ => String::new(),
+        };
+        Some(format!(
+            "has too many producer IDs ({count}), and rejects new idempotent producers of the clients that create the \
+             most{example}; {}",
+            self.remedy()
+        ))
+    }
+
+    fn is_reached(&self, count: usize) -> bool {
+        count >= self.count_max && (self.is_explicit || self.io.uses_memory_share(SHORT_MEMORY_PERCENT))
+    }
+
+    fn remedy(&self) -> &'static str {
+        if self.is_explicit {
+            "reuse producers, lower producer.id.expiration.ms or raise klamm.producer.id.max.count"
+        } else {
+            "reuse producers, lower producer.id.expiration.ms or raise the memory limit"
+        }
     }
 }
 
-/// A producer's state in one partition takes about 250 bytes, so by default they use a quarter of the cgroup's memory limit.
+impl AssignedIds {
+    /// Halves the counts once per `interval`, so that a repaired client is no longer rejected.
+    fn decay(&mut self, now: Monotonic, interval: Duration) {
+        let halvings = now.since(self.halved_at).as_millis() / interval.as_millis().max(1);
+        if halvings > 0 {
+            self.halved_at = now;
+            self.counts.retain(|_, count| {
+                *count >>= halvings.min(63);
+                *count > 0
+            });
+            self.total = self.counts.values().sum();
+        }
+    }
+
+    /// Counts an ID. At the limit, returns `false` instead for a client that has at least the average number.
+    fn try_add(&mut self, key: ClientKey, is_at_limit: bool) -> bool {
+        let has_entry = self.counts.len() < CLIENTS_MAX || self.counts.contains_key(&key);
+        let average = self.total / self.counts.len().max(1) as u64;
+        let count = self.counts.entry(key.filter(|_| has_entry)).or_default();
+        if is_at_limit && *count >= average.max(IDS_ALWAYS_ASSIGNED) {
+            return false;
+        }
+        *count += 1;
+        self.total += 1;
+        true
+    }
+}
+
+/// With fewer producer IDs than one per this many bytes, they are not the reason why memory is short.
 const MEMORY_LIMIT_BYTES_PER_PRODUCER: u64 = 1024;
+/// The rest is for the kernel's buffers, and for the producers that already have an ID.
+const SHORT_MEMORY_PERCENT: u64 = 75;
+/// An ordinary application has no more producers than this.
+const IDS_ALWAYS_ASSIGNED: u64 = 10;
+const CLIENTS_MAX: usize = 10_000;
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use super::*;
+
+    fn client(number: u32) -> ClientKey {
+        Some((Ipv4Addr::from(number).into(), "User:a".to_owned()))
+    }
+
+    #[test]
+    fn only_the_clients_with_the_most_ids_are_rejected() {
+        // Each client's number of IDs, and whether it gets another one.
+        let cases: [&[(u64, bool)]; 4] = [
+            &[(5000, false), (50, true), (0, true)],
+            &[(500, false), (500, false), (500, false)],
+            &[(9, true), (1, true)],
+            &[(10, false)],
+        ];
+        for case in cases {
+            let mut assigned = AssignedIds::default();
+            for (number, (count, _)) in (0..).zip(case) {
+                assert!((0..*count).all(|_| assigned.try_add(client(number), false)));
+            }
+            for (number, (_, expected)) in (0..).zip(case) {
+                assert_eq!(assigned.try_add(client(number), true), *expected, "{case:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn clients_with_ever_new_addresses_share_one_count() {
+        let mut assigned = AssignedIds::default();
+        let admitted = (0..20_000).filter(|number| assigned.try_add(client(*number), true));
+        assert_eq!(admitted.count(), CLIENTS_MAX + 10);
+        assert_eq!(assigned.counts.len(), CLIENTS_MAX + 1);
+        assigned.decay(Monotonic(0).plus(Duration::from_secs(4)), Duration::from_secs(1));
+        assert!(assigned.counts.is_empty() && assigned.total == 0);
+    }
+}
