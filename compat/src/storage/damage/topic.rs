@@ -164,10 +164,7 @@ impl Topic {
 
     /// Fetches the batch at `offset`. Returns no bytes if the leader cannot serve that offset.
     pub(super) fn fetch_batch(&self, leader: &mut Connection, offset: i64) -> Result<Vec<u8>> {
-        let mut request = requests::fetch(self.name.as_str(), 0, offset, BATCH_BYTES as i32);
-        // Wait like a consumer, because a leader has no records to return while it swaps a repaired segment in.
-        request.min_bytes = 1;
-        request.max_wait_ms = 200;
+        let request = requests::fetch(self.name.as_str(), 0, offset, BATCH_BYTES as i32);
         let response = leader.call(12, &request)?;
         let partition = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
         let partition = partition.context("no partition in the Fetch response")?;

@@ -200,6 +200,22 @@ impl DiskGuard {
     }
 }
 
+/// Counts a job that may sync towards a disk's health until it is dropped.
+pub(crate) struct RunningSync(Arc<DiskGuard>);
+
+impl RunningSync {
+    pub(crate) fn start(disk: Arc<DiskGuard>) -> Self {
+        disk.health.record_sync_start();
+        Self(disk)
+    }
+}
+
+impl Drop for RunningSync {
+    fn drop(&mut self) {
+        self.0.health.record_sync_end();
+    }
+}
+
 /// Computes the result of [`DiskGuard::admit`] when at most `threshold` bytes are free.
 fn throttle_ms(free_bytes: u64, threshold: u64, bytes: u64, writer: Writer) -> Option<u32> {
     let floor = match writer {

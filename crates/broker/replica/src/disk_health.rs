@@ -80,16 +80,19 @@ impl DiskHealth {
 
     /// Runs a job that may sync, so that the watchdog notices if syncs stop returning.
     pub(crate) fn track_sync<T>(&self, sync: impl FnOnce() -> T) -> T {
-        let _sync = self.start_sync();
-        let result = sync();
-        self.has_synced.store(true, Ordering::SeqCst);
-        result
+        self.record_sync_start();
+        let _sync = ReturningSync(self);
+        sync()
     }
 
-    fn start_sync(&self) -> RunningJob<'_> {
+    pub(crate) fn record_sync_start(&self) {
         self.running_syncs.fetch_add(1, Ordering::SeqCst);
         self.sync_started.notify_one();
-        RunningJob(&self.running_syncs)
+    }
+
+    pub(crate) fn record_sync_end(&self) {
+        self.has_synced.store(true, Ordering::SeqCst);
+        self.running_syncs.fetch_sub(1, Ordering::SeqCst);
     }
 
     fn start_job(&self) -> RunningJob<'_> {
@@ -183,6 +186,15 @@ impl Drop for Watching<'_> {
     fn drop(&mut self) {
         self.0.age.store(0, Ordering::Relaxed);
         self.0.recent_age.store(0, Ordering::Relaxed);
+    }
+}
+
+/// Ends a sync when it returns or panics.
+struct ReturningSync<'a>(&'a DiskHealth);
+
+impl Drop for ReturningSync<'_> {
+    fn drop(&mut self) {
+        self.0.record_sync_end();
     }
 }
 
@@ -300,7 +312,7 @@ mod tests {
             let health = DiskHealth::default();
             let mut watchdog = std::pin::pin!(health.run_watchdog(|| {}, || false));
             let period = Duration::from_secs(20);
-            let sync = health.start_sync();
+            health.record_sync_start();
             for _ in 0..3 {
                 health.track_sync(|| ());
                 assert!(time::timeout(period, watchdog.as_mut()).await.is_err());
@@ -309,7 +321,7 @@ mod tests {
             health.track(|| ());
             assert!(time::timeout(period, watchdog.as_mut()).await.is_err());
             assert!(health.is_hung());
-            drop(sync);
+            health.record_sync_end();
             assert!(time::timeout(3 * SYNC_CHECK_INTERVAL, watchdog.as_mut()).await.is_err());
             assert!(!health.is_slow() && !health.has_late_sync());
         });

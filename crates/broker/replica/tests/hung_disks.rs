@@ -2,6 +2,7 @@
 
 mod failover;
 mod ownership;
+mod swaps;
 
 use std::io;
 use std::path::{Path, PathBuf};

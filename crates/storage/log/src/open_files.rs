@@ -1,8 +1,8 @@
 //! A node-wide cache of open log files. When the cache is full, opening a file closes a file that was not used recently.
 //!
 //! A [`FileSlot`] holds one file of a segment. It opens the file lazily and reopens it after eviction. If connections have
-//! used up the available file descriptors, idle files are closed even though the cache is not full. A file stays open as
-//! long as a reader holds a handle to it. A file may be closed with unsynced data: the data stays in the page cache, and
+//! used up the available file descriptors, idle files are closed even though the cache is not full. A slot keeps its file for as
+//! long as another handle to it exists, so holding a handle keeps a renamed file readable. A file may be closed with unsynced data: the data stays in the page cache, and
 //! the kernel reports a writeback error to the next user that opens the file.
 
 use std::collections::VecDeque;
@@ -171,12 +171,13 @@ impl FileSlot {
 }
 
 impl Slot {
-    /// Closes the file unless it was used recently. Returns `true` if the slot is now empty.
+    /// Closes the file unless it is in use or was used recently. Returns `true` if the slot is now empty.
     fn close_if_idle(&self) -> bool {
         let Ok(mut file) = self.file.try_lock() else {
             return false;
         };
-        if file.is_some() && self.was_used.swap(false, Ordering::Relaxed) {
+        let is_needed = |file: &FileHandle| self.was_used.swap(false, Ordering::Relaxed) || Arc::strong_count(file) > 1;
+        if file.as_ref().is_some_and(is_needed) {
             return false;
         }
         *file = None;
@@ -230,6 +231,17 @@ mod tests {
         // All files were used recently, so the oldest is evicted first. Later evictions pick files that were not used
         // again.
         check(3, &[0, 1, 2, 3, 1, 4, 1], &[0, 1, 2, 3, 4]);
+    }
+
+    #[test]
+    fn a_file_is_not_evicted_while_another_handle_exists() {
+        let disk = SimDisk::new(1);
+        let files = OpenFiles::new(1);
+        let open = || Ok(disk.open(Path::new("/a"), OpenMode::Create).unwrap());
+        let slots: Vec<FileSlot> = (0..4).map(|_| FileSlot::default()).collect();
+        let held = slots[0].get(&files, open).unwrap();
+        slots[1..].iter().for_each(|slot| drop(slot.get(&files, open)));
+        assert!(Arc::ptr_eq(&held, &slots[0].get(&files, open).unwrap()));
     }
 
     #[test]

@@ -202,8 +202,8 @@ fn an_append_without_file_descriptors_is_rejected_and_can_be_retried() {
             op: Some(DiskOp::Open),
             path_contains: String::new(),
             after,
-            // If another file is open, it is closed to free a file descriptor and the open is retried once.
-            times: if after < 2 { 1 } else { 2 },
+            // If an idle file is open, it is closed to free a file descriptor and the open is retried once.
+            times: 2,
             kind: FaultKind::OutOfDescriptors,
         });
         let rejected = append(&mut log);
@@ -212,6 +212,7 @@ fn an_append_without_file_descriptors_is_rejected_and_can_be_retried() {
             "after {after}"
         );
         assert_eq!(log.health().failure_reason(), None);
+        disk.clear_faults();
         append(&mut log).unwrap();
         assert_eq!(
             (log.log_end_offset(), count_batches(&log)),

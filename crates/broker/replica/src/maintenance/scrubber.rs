@@ -252,7 +252,7 @@ impl Scrubber {
                 let name = partition.name();
                 let segment = scrub.base_offset();
                 tracing::warn!(partition = %name, %segment, "an index or producer snapshot is missing or corrupt; rebuilding it");
-                if let Some(Err(error)) = partition.rewrite_log(|log| log.repair_indexes(segment)) {
+                if let Some(Err(error)) = partition.rewrite_indexes(|log| log.repair_indexes(segment)) {
                     self.failures.handle_maintenance_error(partition, &error);
                 }
             }

@@ -426,7 +426,9 @@ mod tests {
 
     use super::*;
     use crate::disk_guard::DiskGuard;
-    use crate::partition::{PartitionConfig, PendingTruncation, Work, WorkQueues};
+    use crate::partition::{
+        Access, BorrowedLog, Isolation, PartitionConfig, PendingTruncation, ReadFrom, ReadRequest, Work, WorkQueues,
+    };
 
     const EPOCH: LeaderEpoch = LeaderEpoch(0);
     const LEADER: NodeId = NodeId(2);
@@ -504,6 +506,25 @@ mod tests {
             );
         };
         assert_eq!(checkpointed_after(append), 1);
+    }
+
+    #[test]
+    fn a_follower_that_is_truncating_returns_an_error_instead_of_no_records() {
+        let partition = empty_follower();
+        let mut batch = BatchBuilder::new(BatchSpec::default());
+        batch.push(Timestamp(0), None, None);
+        partition.with_log(|log| {
+            log.append_as_follower(&batch.build(), EPOCH).unwrap();
+            log.set_high_watermark(Offset(1));
+        });
+        let request = ReadRequest {
+            from: ReadFrom::AnyReplica,
+            ..ReadRequest::new(Offset::ZERO, 1000, Isolation::ReadUncommitted)
+        };
+        let truncation = BorrowedLog::take(&partition, partition.state.lock(), Access::Truncate);
+        assert!(matches!(partition.read(request), Err(PartitionError::NotLeader)));
+        drop(truncation);
+        assert!(partition.read(request).unwrap().region.is_some());
     }
 
     #[test]

@@ -103,7 +103,7 @@ impl FollowerLog<'_> {
             }
             _ => return Ok(false),
         };
-        let mut log = BorrowedLog::take(self.partition, state, Access::Rewrite).ok_or(PartitionError::Offline)?;
+        let mut log = BorrowedLog::take(self.partition, state, Access::Truncate).ok_or(PartitionError::Offline)?;
         let start_before = log.log_start_offset();
         let durable_before = log.recovery_point();
         let changed = change(&mut log, offsets);

@@ -12,6 +12,7 @@ use klamm_types::Offset;
 use parking_lot::Condvar;
 
 use super::{Partition, ReplicaState, Role, StateGuard};
+use crate::disk_guard::RunningSync;
 use crate::disk_health::CHECK_INTERVAL;
 use crate::waiting::{Event, Events};
 
@@ -44,9 +45,11 @@ pub(super) struct LogChanges {
 pub(super) enum Access {
     /// The job leaves the files of the snapshot valid, so reads continue.
     Extend,
-    /// The job truncates, replaces or renames segments, so reads find no records until it has finished.
-    Rewrite,
-    /// Like [`Self::Rewrite`], and the job may move the log to another log directory.
+    /// The job replaces segments. Reads continue on the old files, which the job must keep open.
+    Swap,
+    /// The job invalidates the files of the snapshot, so reads of them fail until it has finished.
+    Truncate,
+    /// Like [`Self::Swap`], and the job may move the log to another log directory.
     Relocate,
 }
 
@@ -54,6 +57,8 @@ pub(super) enum Access {
 pub(super) struct BorrowedLog<'a> {
     partition: &'a Partition,
     log: Option<Box<PartitionLog>>,
+    /// Counts a rewrite, which always syncs, towards the health of the disk.
+    _sync: Option<RunningSync>,
 }
 
 /// The partition's locked state after a job has returned the log. The fields are dropped in order, so waiting requests are woken
@@ -101,8 +106,13 @@ impl LogSlot {
         self.log.is_some() && self.waiters == 0
     }
 
+    /// Returns whether the running job changes or renames existing segments.
     pub(super) fn is_rewriting(&self) -> bool {
         self.access != Access::Extend
+    }
+
+    pub(super) fn is_truncating(&self) -> bool {
+        self.access == Access::Truncate
     }
 
     pub(super) fn is_relocating(&self) -> bool {
@@ -191,12 +201,17 @@ impl<'a> BorrowedLog<'a> {
             assert!(!state.slot.is_rewriting(), "a rewrite must end when its log returns");
         }
         let log = Some(state.slot.log.take()?);
-        if access != Access::Extend {
-            state.slot.access = access;
-            state.rewrites = state.rewrites.wrapping_add(1);
-        }
+        state.slot.access = access;
+        state.rewrites = state.rewrites.wrapping_add(state.slot.is_rewriting().into());
         state.skip_tracking();
-        Some(Self { partition, log })
+        Some(Self {
+            partition,
+            log,
+            _sync: state
+                .slot
+                .is_rewriting()
+                .then(|| RunningSync::start(state.disk.clone())),
+        })
     }
 
     /// Returns the log to its slot, publishes its changes, and advances the high watermark.
@@ -267,6 +282,7 @@ impl<'a> ReturnedLog<'a> {
         let state = &mut *returned.state;
         let effects = &mut returned.effects;
         let was_rewriting = std::mem::replace(&mut state.slot.access, Access::Extend) != Access::Extend;
+        state.rewrites = state.rewrites.wrapping_add(was_rewriting.into());
         let changes = state.slot.deferred.take();
         let Some(snapshot) = &mut state.log else {
             effects._offline_log = Some(log);

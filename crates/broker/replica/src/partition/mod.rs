@@ -333,9 +333,9 @@ impl Partition {
         BorrowedLog::take(self, self.wait_for_log(), Access::Extend).map(|mut log| work(&mut log))
     }
 
-    /// Like [`Self::with_log`], for work that truncates, replaces or renames segments.
-    pub(crate) fn rewrite_log<T>(&self, work: impl FnOnce(&mut PartitionLog) -> T) -> Option<T> {
-        BorrowedLog::take(self, self.wait_for_log(), Access::Rewrite).map(|mut log| work(&mut log))
+    /// Like [`Self::with_log`], for work that replaces the indexes of sealed segments.
+    pub(crate) fn rewrite_indexes<T>(&self, work: impl FnOnce(&mut PartitionLog) -> T) -> Option<T> {
+        BorrowedLog::take(self, self.wait_for_log(), Access::Swap).map(|mut log| work(&mut log))
     }
 
     /// Like [`Self::with_log`], for work that only reads the log's files. It does not make the checkpoints stale.
@@ -382,12 +382,13 @@ impl Partition {
     /// is gone. Blocks, so it is only for disk threads.
     pub(crate) fn replace_segments(&self, segment: CleanedSegment) -> Result<bool, LogError> {
         let _files = self.disk_work.hold_files();
-        let mut segment = Some(segment);
-        let replaced = self.rewrite_log(|log| segment.take().map(|segment| log.replace_segments(segment)));
-        if let Some(replaced) = replaced.flatten() {
-            return replaced;
+        // Readers need these until the snapshot has the new segment.
+        let old_files = segment.open_replaced_files();
+        let access = old_files.as_ref().map_or(Access::Truncate, |_| Access::Swap);
+        if let Some(mut log) = BorrowedLog::take(self, self.wait_for_log(), access) {
+            return log.replace_segments(segment);
         }
-        if let Some(Err(error)) = segment.as_ref().map(CleanedSegment::discard) {
+        if let Err(error) = segment.discard() {
             tracing::debug!(
                 partition = %self.name, %error,
                 "cannot remove the temporary files of a segment; they will be removed at the next startup"

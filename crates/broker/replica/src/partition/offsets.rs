@@ -98,15 +98,13 @@ impl Partition {
         };
         drop(state);
         let (state, found) = loop {
-            let state = self.wait_for_valid_snapshot().require_role(from, current_epoch)?;
-            let log = state.log()?.clone();
-            let rewrites = state.rewrites;
-            drop(state);
+            let state = self.state.lock().require_role(from, current_epoch)?;
+            let (log, rewrites) = state.start_search()?;
             let lookup = log.reader().start_time_lookup(timestamp);
             drop(log);
             let found = lookup.and_then(|lookup| lookup.run());
             let state = self.state.lock().require_role(from, current_epoch)?;
-            if state.rewrites == rewrites {
+            if state.finish_search(rewrites, found.is_err())? {
                 break (state, found?);
             }
         };
@@ -141,7 +139,7 @@ impl Partition {
         let log = state
             .log
             .as_ref()
-            .filter(|log| !log.status().is_failed && !state.slot.is_rewriting())?;
+            .filter(|log| !log.status().is_failed && !state.slot.is_truncating())?;
         let end = log.log_end_offset();
         let epochs = log
             .epochs()

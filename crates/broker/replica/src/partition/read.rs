@@ -143,7 +143,7 @@ impl Partition {
     /// Returns the snapshot if a read at `offset` may access its files.
     fn readable_log(&self, offset: Offset) -> Option<Arc<LogSnapshot>> {
         let state = self.state.lock();
-        let is_readable = |log: &&Arc<LogSnapshot>| offset < log.log_end_offset() && !state.slot.is_rewriting();
+        let is_readable = |log: &&Arc<LogSnapshot>| offset < log.log_end_offset() && !state.slot.is_truncating();
         state.log.as_ref().filter(is_readable).cloned()
     }
 
@@ -155,7 +155,7 @@ impl Partition {
 
     /// Locates the requested records without reading them. The bytes go directly from the page cache to the socket.
     ///
-    /// Waits for no write. While segments are being replaced or truncated, the result has no records, and an event follows.
+    /// Waits for no write, and continues during a segment swap. A follower that is truncating its log returns an error.
     pub fn read(&self, request: ReadRequest) -> Result<Read, PartitionError> {
         self.read_snapshot(request, false)
     }
@@ -199,10 +199,14 @@ impl Partition {
             check_range(log, request.offset)?;
             let step = if request.offset < log.local_start_offset() {
                 self.read_remote(state, read, &request)?
-            } else if state.slot.is_rewriting() || request.offset >= state.visible_end(request.isolation)? {
+            } else if request.offset >= state.visible_end(request.isolation)? {
                 return Ok(read.with_records(ReadInfo::default(), request.isolation));
             } else {
-                self.read_local(state, read, &request)?
+                match self.read_local(state, read, &request) {
+                    // A rewrite has started, for which the next attempt waits.
+                    Err(PartitionError::NotLeader) if may_block => ReadStep::Retry,
+                    step => step?,
+                }
             };
             match step {
                 ReadStep::Done(read) => return Ok(read),
@@ -221,9 +225,7 @@ impl Partition {
         mut read: Read,
         request: &ReadRequest,
     ) -> Result<ReadStep, PartitionError> {
-        let log = state.log()?.clone();
-        let rewrites = state.rewrites;
-        drop(state);
+        let (log, rewrites) = state.start_search()?;
         let upper = request.isolation.upper_limit();
         let reader = log.reader();
         read.has_later_segments = reader.has_visible_later_segment(request.offset, upper);
@@ -242,7 +244,7 @@ impl Partition {
                 .log()
                 .ok()
                 .is_none_or(|log| request.offset < log.local_start_offset());
-        if is_deleted || state.rewrites != rewrites {
+        if is_deleted || !state.finish_search(rewrites, found.is_err())? {
             return Ok(ReadStep::Retry);
         }
         drop(state);

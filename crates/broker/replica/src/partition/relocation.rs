@@ -38,7 +38,7 @@ impl Partition {
     ) -> Result<bool, PartitionError> {
         let _files = (self.disk_work.hold_files(), copy.disk_work.hold_files());
         let mut old = BorrowedLog::take(self, self.wait_for_log(), Access::Relocate).ok_or(PartitionError::Offline)?;
-        let mut new = BorrowedLog::take(copy, copy.wait_for_log(), Access::Rewrite).ok_or(PartitionError::Offline)?;
+        let mut new = BorrowedLog::take(copy, copy.wait_for_log(), Access::Truncate).ok_or(PartitionError::Offline)?;
         if old.health().is_failed() {
             return Err(PartitionError::Offline);
         }

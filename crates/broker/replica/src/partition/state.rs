@@ -20,7 +20,7 @@ use crate::disk_guard::DiskGuard;
 pub(super) struct ReplicaState {
     /// The space and the health of the log directory's disk.
     pub(super) disk: Arc<DiskGuard>,
-    /// The number of jobs that have started to truncate, replace or rename segments. If it changes during a search, the search
+    /// Rises when a job starts or finishes to truncate, replace or rename segments. If it changes during a search, the search
     /// may have read a mix of old and new files.
     pub(super) rewrites: u32,
     /// The checkpointed log start offset, which survives a crash.
@@ -250,6 +250,24 @@ impl StateGuard<'_> {
             return Err(PartitionError::NotLeader);
         }
         Ok(self)
+    }
+
+    /// Releases the lock for a search of the snapshot's files. Returns the snapshot, and the count for [`Self::finish_search`].
+    /// Fails during a truncation, so that a consumer continues at the leader.
+    pub(super) fn start_search(self) -> Result<(Arc<LogSnapshot>, u32), PartitionError> {
+        if self.slot.is_truncating() {
+            return Err(PartitionError::NotLeader);
+        }
+        Ok((self.log()?.clone(), self.rewrites))
+    }
+
+    /// Returns whether the result of a search is valid. Otherwise the search must be repeated. A failure during a rewrite
+    /// becomes a retriable error, because it may only concern a file that has just been renamed.
+    pub(super) fn finish_search(&self, rewrites: u32, has_failed: bool) -> Result<bool, PartitionError> {
+        if self.rewrites == rewrites && has_failed && self.slot.is_rewriting() {
+            return Err(PartitionError::NotLeader);
+        }
+        Ok(self.rewrites == rewrites)
     }
 
     /// Declares that the changes since the state was locked give no background task any work.

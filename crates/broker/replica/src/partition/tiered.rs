@@ -87,7 +87,7 @@ impl TieredReplica {
         let restored = match replay {
             Some(mut replay) => {
                 replay.add_sealed_segments()?;
-                self.0.rewrite_log(|log| replay.install(log))
+                self.0.rewrite_indexes(|log| replay.install(log))
             }
             None => self.0.with_log(SnapshotReplay::abandon),
         };
@@ -114,7 +114,7 @@ impl TieredReplica {
             .0
             .wait_for_log()
             .require_role(ReadFrom::Leader, view.leader_epoch)?;
-        let mut log = BorrowedLog::take(&self.0, state, Access::Rewrite).ok_or(PartitionError::Offline)?;
+        let mut log = BorrowedLog::take(&self.0, state, Access::Truncate).ok_or(PartitionError::Offline)?;
         if log.log_end_offset() == Offset::ZERO {
             let installed = restored.install(&mut log);
             let end = log.log_end_offset();

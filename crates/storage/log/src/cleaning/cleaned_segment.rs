@@ -43,6 +43,28 @@ impl CleanedSegment {
         self.replaced.first().map_or(Offset::ZERO, |first| first.base_offset())
     }
 
+    /// Opens the files of the segments to replace. While the handles exist, readers of those segments open no file by its name,
+    /// so a swap does not disturb them. Returns `None` if there are too few file descriptors for that.
+    pub fn open_replaced_files(&self) -> Option<Vec<FileHandle>> {
+        if self.replaced.len() * FILES.len() > self.dir.env.files.files_max() {
+            return None;
+        }
+        let mut handles = Vec::new();
+        for segment in &self.replaced {
+            let file = segment.file(&self.dir).map(|file| handles.push(file));
+            let loaded = file
+                .and(segment.transactions.entries(&self.dir))
+                .and(segment.indexes(&self.dir));
+            match loaded.and_then(|_| segment.handles(&self.dir)) {
+                Ok(opened) => handles.extend(opened),
+                Err(error) if error.is_shortage() => return None,
+                // The segment is corrupt or already deleted, so its readers fail with or without a swap.
+                Err(_) => {}
+            }
+        }
+        Some(handles)
+    }
+
     /// Removes the segment's files after its log was deleted. A new log with the same name may already use the directory,
     /// and leftover `.cleaned` files would make that log lose a segment if the process crashed during a swap.
     pub fn discard(&self) -> Result<()> {
