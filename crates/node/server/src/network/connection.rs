@@ -266,24 +266,25 @@ impl Connection {
             let _request_memory = pool.map(|pool| channel.memory.charge_request(pool, request_bytes));
             channel.release_buffers_for_wait(reply.releases_buffers());
             channel.flush(deadlines).await?;
-            let has_buffer = channel.received.is_empty() && channel.received.capacity() > 0;
+            let mut has_buffer = channel.received.is_empty() && channel.received.capacity() > 0;
             let is_cancelled_on_close = reply.is_cancelled_on_close();
-            let next = tokio::select! {
-                biased;
-                replied = measure_polls(stopwatch.as_deref_mut(), reply.write_to(&mut channel.outgoing)) => replied?,
-                reason = deadlines.closing.as_mut() => return Err(reason),
-                // Detect immediately if another node crashes while its fetch is waiting.
-                closed = channel.stream.closed(), if is_replication => return Err(CloseReason::from_closed(closed)),
+            outcome = loop {
+                tokio::select! {
+                    biased;
+                    replied = measure_polls(stopwatch.as_deref_mut(), reply.write_to(&mut channel.outgoing)) => break replied?,
+                    reason = deadlines.closing.as_mut() => return Err(reason),
+                    // Detect immediately if another node crashes while its fetch is waiting.
+                    closed = channel.stream.closed(), if is_replication => return Err(CloseReason::from_closed(closed)),
+                    () = deadlines.quiet.elapsed(), if has_buffer || is_cancelled_on_close => {}
+                }
+                if is_cancelled_on_close {
+                    channel.check_open()?;
+                }
                 // Release the buffers during a long wait, because most consumers spend most of their time waiting.
-                () = deadlines.quiet.elapsed(), if has_buffer || is_cancelled_on_close => {
-                    if is_cancelled_on_close {
-                        channel.check_open()?;
-                    }
+                if std::mem::take(&mut has_buffer) {
                     channel.release_buffers();
-                    continue;
                 }
             };
-            outcome = next;
         }
         let mute_ms = self.record_request_time(stopwatch);
         if estimate.is_some() || self.channel.has_large_responses() {
