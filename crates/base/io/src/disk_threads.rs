@@ -24,6 +24,7 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::{Semaphore, oneshot};
 
+use crate::blocking::{Blocking, assert_may_use_disk};
 use crate::metrics::{Collect, Metric, Metrics, Sample};
 use crate::platform::lower_priority;
 use crate::real::allocator::release_free_memory;
@@ -98,6 +99,15 @@ impl DiskThreads {
         }
     }
 
+    /// Like [`Self::run`], for a job that waits for other jobs or their locks.
+    pub async fn run_blocking<T, F>(&self, job: F) -> T
+    where
+        T: Send + 'static,
+        F: FnOnce(Blocking) -> T + Send + 'static,
+    {
+        self.run(move || job(Blocking::TOKEN)).await
+    }
+
     /// Like [`Self::run`], for the metadata log, whose jobs must not queue behind other work.
     pub async fn run_for_quorum<T, F>(&self, job: F) -> T
     where
@@ -135,6 +145,15 @@ impl DiskThreads {
         }
     }
 
+    /// Like [`Self::read_cold`], for a job that waits for other jobs or their locks.
+    pub async fn read_cold_blocking<T, F>(&self, job: F) -> T
+    where
+        T: Send + 'static,
+        F: FnOnce(Blocking) -> T + Send + 'static,
+    {
+        self.read_cold(move || job(Blocking::TOKEN)).await
+    }
+
     /// Like [`Self::run`], for a job that scans many cold files. It delays only other searches. If the caller is
     /// cancelled before the job starts, the job is skipped, because the caller will retry.
     pub async fn search<T, F>(&self, job: F) -> T
@@ -169,22 +188,22 @@ impl DiskThreads {
         downcast(pool.run(erase(job)).await)
     }
 
-    /// Runs `jobs` in parallel, each as with [`Self::run`], and returns their results in the same order.
+    /// Runs `jobs` in parallel, each as with [`Self::run_blocking`], and returns their results in the same order.
     pub async fn run_all<T, F>(&self, jobs: impl IntoIterator<Item = F>) -> Vec<T>
     where
         T: Send + 'static,
-        F: FnOnce() -> T + Send + 'static,
+        F: FnOnce(Blocking) -> T + Send + 'static,
     {
         let mut values = Vec::new();
         let Kind::Pool { jobs: pool, .. } = &self.0 else {
             for job in jobs {
-                values.push(self.run(job).await);
+                values.push(self.run_blocking(job).await);
             }
             return values;
         };
         let mut submitted = Vec::new();
         for job in jobs {
-            submitted.push(pool.submit(erase(job)).await);
+            submitted.push(pool.submit(erase(move || job(Blocking::TOKEN))).await);
         }
         for job in submitted {
             values.push(downcast(job.join().await));
@@ -511,6 +530,7 @@ impl std::fmt::Debug for JobQueue {
 
 /// In a debug build, panics on a request thread, where a sync would stall all of the thread's connections.
 pub(crate) fn debug_assert_may_sync() {
+    assert_may_use_disk();
     debug_assert!(
         IS_INLINE_SYNC_ALLOWED.get() || !is_request_thread(),
         "a request thread must not sync; run this work on a disk thread"

@@ -4,6 +4,7 @@
 //! the two implementations. This is the only crate that may contain `unsafe`, and each `unsafe` block must be justified.
 
 mod backoff;
+mod blocking;
 mod boxed_future;
 mod bundle;
 mod clock;
@@ -42,6 +43,7 @@ pub mod watch;
 mod writer_threads;
 
 pub use backoff::Backoff;
+pub use blocking::{Blocking, MemoryOnlySection};
 pub use boxed_future::{BoxFuture, LocalBoxFuture};
 pub use bundle::{Io, block_on, block_on_new_thread};
 pub use clock::{Clock, Monotonic};

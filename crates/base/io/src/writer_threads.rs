@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::disk_threads::{Job, JobQueue};
-use crate::{Disk, DiskThreads, Io, TaskKind, Tasks};
+use crate::{Blocking, Disk, DiskThreads, Io, TaskKind, Tasks};
 
 /// A handle to the threads, which start on demand and exit when it is dropped.
 #[derive(Debug)]
@@ -49,7 +49,8 @@ impl WriterThreads {
     }
 
     /// Queues `job`, which must not panic. The caller limits the number of jobs.
-    pub fn spawn(&self, job: Job) {
+    pub fn spawn(&self, job: impl FnOnce(Blocking) + Send + 'static) {
+        let job: Job = Box::new(move || job(Blocking::TOKEN));
         match &self.0 {
             Kind::Threads { queue, threads_max } => queue.push_and_grow(job, "klamm-write", *threads_max),
             Kind::Tasks {
@@ -94,8 +95,8 @@ mod tests {
         let writers = WriterThreads::new(&Io::real(1).unwrap(), Path::new("/logs"));
         let (release, released) = mpsc::channel();
         let (finish, finished) = mpsc::channel();
-        writers.spawn(Box::new(move || finish.send(released.recv()).unwrap()));
-        writers.spawn(Box::new(move || release.send(()).unwrap()));
+        writers.spawn(move |_| finish.send(released.recv()).unwrap());
+        writers.spawn(move |_| release.send(()).unwrap());
         assert_eq!(finished.recv_timeout(Duration::from_secs(60)), Ok(Ok(())));
     }
 }

@@ -135,7 +135,7 @@ fn disk_threads_run_jobs_in_parallel() {
         let barrier = Arc::new(std::sync::Barrier::new(4));
         let jobs = (0..40_usize).map(|number| {
             let barrier = barrier.clone();
-            move || {
+            move |_| {
                 barrier.wait();
                 number
             }

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use klamm_io::Blocking;
 use klamm_log::{ClosePlan, PartitionLog};
 use klamm_types::{BrokerEpoch, Uuid};
 
@@ -62,7 +63,7 @@ impl LogCloser {
             for part in partitions.chunks(each.max(LOGS_PER_JOB_MIN)) {
                 let closer = self.clone();
                 let part = part.to_vec();
-                jobs.push(move || closer.close_batch(directory, &part));
+                jobs.push(move |blocking| closer.close_batch(blocking, directory, &part));
             }
         }
         self.context.io.disk_threads.run_all(jobs).await;
@@ -75,11 +76,11 @@ impl LogCloser {
     }
 
     /// Closes a batch of logs that belong to one log directory.
-    fn close_batch(&self, directory: Uuid, partitions: &[Arc<Partition>]) {
+    fn close_batch(&self, blocking: Blocking, directory: Uuid, partitions: &[Arc<Partition>]) {
         let mut started: Vec<(&Arc<Partition>, ClosePlan)> = Vec::new();
         for partition in partitions {
             partition.stop_writes();
-            match partition.with_log(PartitionLog::start_close) {
+            match partition.with_log(blocking, PartitionLog::start_close) {
                 Some(Ok(plan)) => started.push((partition, plan)),
                 Some(Err(e)) => {
                     self.failures.handle_maintenance_error(partition, &e);
@@ -103,7 +104,7 @@ impl LogCloser {
         }
         for (partition, plan) in partitions.into_iter().zip(&plans) {
             self.failures
-                .run_on_log(partition, |log| log.finish_close(plan, Ok(())));
+                .run_on_log(blocking, partition, |log| log.finish_close(plan, Ok(())));
             // Only another recovery finds the gap again, and the replica must not report a complete log.
             if partition.inspect(|log| log.status().suspect_offset.is_some()) == Some(true) {
                 own.mark_unclosed();

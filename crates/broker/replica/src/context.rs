@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use klamm_config::{NodeConfig, Overrides, TopicConfig};
-use klamm_io::{Io, TaskKind, Tasks, watch};
+use klamm_io::{Blocking, Io, TaskKind, Tasks, watch};
 use klamm_log::{LogConfig, LogEnv, OpenFiles, RemovalCounts, TailCache};
 use klamm_metadata::{ConfigResource, MetadataImage};
 use klamm_mirror::StoredState;
@@ -56,18 +56,18 @@ impl BrokerContext {
     pub(crate) async fn run_on_disk_of<T: Send + 'static>(
         &self,
         partition: &Partition,
-        job: impl FnOnce() -> T + Send + 'static,
+        job: impl FnOnce(Blocking) -> T + Send + 'static,
     ) -> T {
         let disk = partition.disk().clone();
         disk.wait_out_simulated_hang(&self.io).await;
-        self.io.disk_threads.run(job).await
+        self.io.disk_threads.run_blocking(job).await
     }
 
     /// Runs `jobs` on the disk threads, and waits until they finish or a disk starts to hang. In that case they finish in
     /// `scope`, so the caller can continue with the other disks. The jobs must skip the disks that already hang.
     pub(crate) async fn run_until_disk_hangs<F>(&self, scope: &Tasks, jobs: Vec<F>)
     where
-        F: FnOnce() + Send + 'static,
+        F: FnOnce(Blocking) + Send + 'static,
     {
         let threads = self.io.disk_threads.clone();
         let work = async move {

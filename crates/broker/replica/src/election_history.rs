@@ -104,7 +104,7 @@ impl ElectionHistory {
 
     pub(crate) fn start(self: &Arc<Self>, scheduler: &Scheduler) {
         let schedule = Schedule::every(WRITE_INTERVAL).skipping_hung_disks();
-        scheduler.spawn(TaskKind::LogRetention, schedule, self, Self::write);
+        scheduler.spawn(TaskKind::LogRetention, schedule, self, |history, _| history.write());
     }
 
     /// Starts the history of a log that has just been opened, if the log is new or was taken over.

@@ -9,7 +9,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use klamm_io::{is_out_of_descriptors, watch};
+use klamm_io::{Blocking, is_out_of_descriptors, watch};
 use klamm_log::{LogError, PartitionLog};
 use klamm_metadata::MetadataImage;
 use klamm_types::{TopicPartition, Uuid};
@@ -124,10 +124,11 @@ impl FailureHandler {
     /// Runs `work` on a log and takes its directory offline if the disk fails.
     pub(crate) fn run_on_log(
         &self,
+        blocking: Blocking,
         partition: &Partition,
         work: impl FnOnce(&mut PartitionLog) -> Result<(), LogError>,
     ) {
-        if let Some(Err(e)) = partition.with_log(work) {
+        if let Some(Err(e)) = partition.with_log(blocking, work) {
             self.handle_maintenance_error(partition, &e);
         }
     }

@@ -212,7 +212,9 @@ impl IsrTracker {
     /// Starts the periodic ISR review.
     pub(crate) fn start(self: &Arc<Self>, scheduler: &Scheduler, config: &NodeConfig) {
         let schedule = Schedule::every(config.duration(keys::REPLICA_LAG_TIME_MAX_MS) / 2);
-        scheduler.spawn(TaskKind::IsrMaintenance, schedule, self, Self::review_isrs);
+        scheduler.spawn(TaskKind::IsrMaintenance, schedule, self, |tracker, _| {
+            tracker.review_isrs()
+        });
     }
 
     /// Reviews the ISRs that may have to change, and requests the removal of lagging replicas.

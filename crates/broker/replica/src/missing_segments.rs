@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
+use klamm_io::Blocking;
 use klamm_log::{LogSnapshot, MissingOffsets};
 use klamm_types::TopicPartition;
 use parking_lot::Mutex;
@@ -14,14 +15,14 @@ use crate::partition::Partition;
 pub(crate) struct MissingSegments(Mutex<BTreeMap<TopicPartition, (Weak<Partition>, MissingOffsets)>>);
 
 impl MissingSegments {
-    /// Checks one log. The scrubber reports the segments that cannot be read. Blocks on disk I/O.
-    pub(crate) fn check(&self, partition: &Arc<Partition>) {
+    /// Checks one log. The scrubber reports the segments that cannot be read.
+    pub(crate) fn check(&self, blocking: Blocking, partition: &Arc<Partition>) {
         let suspected = partition
             .inspect(LogSnapshot::clone)
             .and_then(|log| MissingOffsets::find(&log).ok()?);
         // Retention, compaction or a move may have replaced files during the first search.
-        let confirmed =
-            suspected.and_then(|_| partition.read_log(|log| MissingOffsets::find(&LogSnapshot::of(log)).ok()?)?);
+        let confirmed = suspected
+            .and_then(|_| partition.read_log(blocking, |log| MissingOffsets::find(&LogSnapshot::of(log)).ok()?)?);
         let name = partition.name();
         let Some(missing) = confirmed else {
             self.0.lock().remove(name);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use klamm_io::LogRateLimiter;
+use klamm_io::{Blocking, LogRateLimiter};
 use klamm_log::PartitionLog;
 use klamm_types::{PartitionId, Uuid};
 use parking_lot::Mutex;
@@ -93,10 +93,10 @@ impl MoveTable {
 }
 
 impl Move {
-    /// Takes the future log, or the old log if the swap has just happened. Blocks, so it is only for disk threads.
-    pub(crate) fn take_logs(&self) -> Vec<PartitionLog> {
+    /// Takes the future log, or the old log if the swap has just happened.
+    pub(crate) fn take_logs(&self, blocking: Blocking) -> Vec<PartitionLog> {
         // Take the future log first. A swap in progress has the future log, so this call waits until the swap is done.
-        let copy = self.copy.resign_blocking();
+        let copy = self.copy.resign_blocking(blocking);
         let replaced = self.replaced.lock().take();
         copy.into_iter().chain(replaced).map(|log| *log).collect()
     }

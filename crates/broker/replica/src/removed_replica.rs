@@ -54,7 +54,11 @@ impl RemovedReplica {
     async fn take_logs(self, io: &Io) -> Vec<(PartitionLog, DeletionReason)> {
         let mut logs: Vec<_> = self.log.result().await.into_iter().flatten().map(|log| *log).collect();
         if let Some(moving) = self.moving {
-            logs.extend(io.disk_threads.run(move || moving.take_logs()).await);
+            logs.extend(
+                io.disk_threads
+                    .run_blocking(move |blocking| moving.take_logs(blocking))
+                    .await,
+            );
         }
         logs.into_iter()
             .filter_map(|log| Some((log, self.reason.clone()?)))

@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use klamm_io::DiskThreads;
+use klamm_io::{Blocking, DiskThreads};
 use tokio::sync::Semaphore;
 
 /// A handle to one disk's limit. The disk has no limit until it is assigned one.
@@ -34,7 +34,7 @@ impl SyncLimit {
     pub(crate) async fn run_all<T, F>(&self, threads: &DiskThreads, jobs: Vec<F>) -> Vec<T>
     where
         T: Send + 'static,
-        F: FnOnce() -> T + Send + 'static,
+        F: FnOnce(Blocking) -> T + Send + 'static,
     {
         let Some(permits) = self.0.get() else {
             return threads.run_all(jobs).await;
@@ -55,9 +55,9 @@ impl SyncLimit {
     }
 }
 
-fn hold_during<P, T, F: FnOnce() -> T>(permit: P, job: F) -> impl FnOnce() -> T {
-    move || {
-        let result = job();
+fn hold_during<P, T, F: FnOnce(Blocking) -> T>(permit: P, job: F) -> impl FnOnce(Blocking) -> T {
+    move |blocking| {
+        let result = job(blocking);
         drop(permit);
         result
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::fixture::{self, TestBroker, directory, directory_id, directory_record, remove_topic_record, topic_id};
 use klamm_builders::metadata_records;
-use klamm_io::{Disk, sim, time};
+use klamm_io::{Blocking, Disk, sim, time};
 use klamm_log::{DirKind, DirName, LogError};
 use klamm_protocol::MetadataRecord;
 use klamm_replica::{DirectoryAssignment, Isolation, MoveError};
@@ -15,7 +15,7 @@ pub(crate) fn start_move(broker: &TestBroker, number: usize) -> Result<(), MoveE
     broker
         .manager
         .moves()
-        .move_replica(&TopicPartition::new("orders", 0), &path)
+        .move_replica(Blocking::IN_TEST, &TopicPartition::new("orders", 0), &path)
 }
 
 /// Returns the kinds of the partition directories in a log directory.
@@ -479,7 +479,7 @@ fn a_new_replica_is_created_in_the_previously_requested_directory() {
             broker
                 .manager
                 .moves()
-                .move_replica(&TopicPartition::new("orders", 0), "/elsewhere"),
+                .move_replica(Blocking::IN_TEST, &TopicPartition::new("orders", 0), "/elsewhere"),
             Err(MoveError::UnknownDirectory(_))
         ));
     });

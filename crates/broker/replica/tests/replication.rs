@@ -12,7 +12,7 @@ use crate::fixture::{
 use klamm_client::ClientSecurity;
 use klamm_io::metrics::Reading;
 use klamm_io::sim::{self, DiskOp, Fault, FaultKind, NetBehavior};
-use klamm_io::time;
+use klamm_io::{Blocking, time};
 use klamm_log::{LogError, OffsetCheckpoint};
 use klamm_metadata::{MetadataDelta, MetadataImage};
 use klamm_protocol::MetadataRecord;
@@ -521,7 +521,9 @@ fn a_truncation_during_a_read_is_not_treated_as_corruption() {
         cluster.elect(2, &[2]).await;
         simulation.net.heal();
         cluster.wait_for_log_end(1, 1).await;
-        let _ = cluster.brokers[&1].manager.check_region(&partition, &region);
+        let _ = cluster.brokers[&1]
+            .manager
+            .check_region(Blocking::IN_TEST, &partition, &region);
         assert_eq!(partition.read(consumer).unwrap().size_bytes(), region.len as usize);
     });
 }

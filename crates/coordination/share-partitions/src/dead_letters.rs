@@ -16,7 +16,7 @@ use klamm_client::{PartitionClient, create_topics_request, new_topic};
 use klamm_config::{Overrides, TopicConfig, keys};
 use klamm_coordinator::group_config;
 use klamm_coordinator_runtime::CurrentConfig;
-use klamm_io::{Backoff, Io, time};
+use klamm_io::{Backoff, Blocking, Io, time};
 use klamm_metadata::{ConfigResource, SHARE_VERSION};
 use klamm_quorum::{MetadataCache, PublishedImage};
 use klamm_records::{BatchBuilder, BatchSpec, Batches, DecompressionLimits, RecordHeader};
@@ -124,8 +124,8 @@ impl DeadLetterQueues {
                 .wait_for_download(from, DOWNLOAD_TIMEOUT)
                 .await;
             let log = log.clone();
-            let read = move || read_originals(&log, from, last);
-            self.io.disk_threads.read_cold(read).await
+            let read = move |blocking| read_originals(blocking, &log, from, last);
+            self.io.disk_threads.read_cold_blocking(read).await
         } else {
             (BTreeMap::new(), last)
         };
@@ -300,13 +300,17 @@ fn build_batch(
 
 /// Reads the original records and returns them with the last offset covered. Reads no more than [`ORIGINALS_BYTES_MAX`]
 /// beyond the first batch.
-fn read_originals(log: &Partition, from: Offset, last: Offset) -> (BTreeMap<Offset, OriginalRecord>, Offset) {
+fn read_originals(
+    blocking: Blocking,
+    log: &Partition,
+    from: Offset,
+    last: Offset,
+) -> (BTreeMap<Offset, OriginalRecord>, Offset) {
     let mut found = BTreeMap::new();
-    let read = log.read_blocking(ReadRequest::new(
-        from,
-        ORIGINALS_BYTES_MAX as u32,
-        Isolation::ReadUncommitted,
-    ));
+    let read = log.read_blocking(
+        blocking,
+        ReadRequest::new(from, ORIGINALS_BYTES_MAX as u32, Isolation::ReadUncommitted),
+    );
     // If the original records cannot be read, their dead-letter records are written without a key and value.
     let Ok(Some(region)) = read.map(|read| read.region) else {
         return (found, last);

@@ -482,8 +482,8 @@ impl Shared {
         };
         let replicas = self.replicas.clone();
         let log = partition.log.clone();
-        let check = move || replicas.check_region(&log, &region).map(|()| region);
-        match self.io.disk_threads.read_cold(check).await {
+        let check = move |blocking| replicas.check_region(blocking, &log, &region).map(|()| region);
+        match self.io.disk_threads.read_cold_blocking(check).await {
             Ok(region) => Ok(ShareRead {
                 region: Some(region),
                 records,

@@ -14,6 +14,7 @@ use rustix::buffer::spare_capacity;
 use rustix::process::{Resource, Rlimit};
 
 use super::exhaustion::LogExhaustion;
+use crate::blocking::assert_may_use_disk;
 use crate::disk::check_size;
 use crate::disk_threads::debug_assert_may_sync;
 use crate::{DirEntry, Disk, DiskSpace, File, FileHandle, Lock, OpenMode, platform};
@@ -30,6 +31,7 @@ impl Disk for RealDisk {
     }
 
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<FileHandle> {
+        assert_may_use_disk();
         let mut options = fs::OpenOptions::new();
         options.read(true).write(mode != OpenMode::Read);
         match mode {
@@ -46,6 +48,7 @@ impl Disk for RealDisk {
 
     /// Reads until EOF instead of using the file length, because a pipe (from shell process substitution) has no length.
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        assert_may_use_disk();
         fs::read(path).log_exhaustion()
     }
 
@@ -76,6 +79,7 @@ impl Disk for RealDisk {
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>> {
+        assert_may_use_disk();
         let mut entries = Vec::new();
         for entry in fs::read_dir(dir).log_exhaustion()? {
             let entry = entry?;
@@ -102,22 +106,27 @@ impl Disk for RealDisk {
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
+        assert_may_use_disk();
         fs::exists(path)
     }
 
     fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
+        assert_may_use_disk();
         fs::create_dir_all(dir).log_exhaustion()
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        assert_may_use_disk();
         fs::rename(from, to)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
+        assert_may_use_disk();
         fs::remove_file(path)
     }
 
     fn remove_dir_all(&self, dir: &Path) -> io::Result<()> {
+        assert_may_use_disk();
         fs::remove_dir_all(dir)
     }
 
@@ -132,6 +141,7 @@ impl Disk for RealDisk {
     }
 
     fn space(&self, dir: &Path) -> io::Result<DiskSpace> {
+        assert_may_use_disk();
         let stat = rustix::fs::statvfs(dir)?;
         Ok(DiskSpace {
             total: stat.f_blocks.saturating_mul(stat.f_frsize),
@@ -162,10 +172,12 @@ impl Disk for RealDisk {
 
 impl File for RealFile {
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
+        assert_may_use_disk();
         self.0.read_at(buf, position)
     }
 
     fn read_to_vec(&self, position: u64, len: usize) -> io::Result<Vec<u8>> {
+        assert_may_use_disk();
         let mut bytes: Vec<u8> = Vec::with_capacity(len);
         while bytes.len() < len {
             let next = position + bytes.len() as u64;
@@ -181,6 +193,7 @@ impl File for RealFile {
     }
 
     fn write_all_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {
+        assert_may_use_disk();
         self.0.write_all_at(bytes, position).log_exhaustion()
     }
 
@@ -206,6 +219,7 @@ impl File for RealFile {
     }
 
     fn allocate(&self, range: Range<u64>) -> io::Result<()> {
+        assert_may_use_disk();
         platform::allocate(&self.0, range)
     }
 
@@ -214,6 +228,7 @@ impl File for RealFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
+        assert_may_use_disk();
         self.0.set_len(len).log_exhaustion()
     }
 

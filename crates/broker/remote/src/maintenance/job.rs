@@ -242,7 +242,7 @@ async fn restore_epochs(
     Ok(context
         .io
         .disk_threads
-        .run(move || replica.restore_epochs(&view, &epochs))
+        .run_blocking(move |blocking| replica.restore_epochs(blocking, &view, &epochs))
         .await?)
 }
 
@@ -268,7 +268,7 @@ async fn adopt(
     Ok(context
         .io
         .disk_threads
-        .run(move || replica.adopt(&view, &state))
+        .run_blocking(move |blocking| replica.adopt(blocking, &view, &state))
         .await?)
 }
 

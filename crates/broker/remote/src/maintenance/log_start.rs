@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use klamm_io::Blocking;
 use klamm_remote_metadata::{LogStartReason, PartitionSegments, SegmentState};
 use klamm_replica::TieredReplica;
 use klamm_types::Offset;
@@ -15,6 +16,7 @@ use crate::error::{Result, TieringError};
 /// Advances the log start offset to `offset` if the current log and configs confirm the reason, and logs and counts it. The
 /// segments below the offset are deleted after the next checkpoint.
 pub(super) fn advance(
+    blocking: Blocking,
     context: &Context,
     replica: &TieredReplica,
     (offset, reason): (Offset, LogStartReason),
@@ -32,7 +34,7 @@ pub(super) fn advance(
     };
     let has_advanced = offset > view.log.log_start_offset
         && context.log.segments(replica.id(), is_justified) == Some(true)
-        && replica.advance_log_start(&view, offset).is_ok();
+        && replica.advance_log_start(blocking, &view, offset).is_ok();
     if has_advanced {
         tracing::info!(
             partition = %replica.0.name(), from = %view.log.log_start_offset, to = %offset, ?reason,
@@ -56,8 +58,8 @@ pub(super) async fn resolve_gap(context: &Arc<Context>, replica: &TieredReplica,
     };
     let shared = context.clone();
     let replica = replica.clone();
-    let skip = move || advance(&shared, &replica, (gap.end, reason), current);
-    context.io.disk_threads.run(skip).await;
+    let skip = move |blocking| advance(blocking, &shared, &replica, (gap.end, reason), current);
+    context.io.disk_threads.run_blocking(skip).await;
     Ok(())
 }
 

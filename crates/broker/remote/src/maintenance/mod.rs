@@ -143,9 +143,9 @@ impl Maintenance {
         if current.is_none() && advanced.is_empty() {
             return;
         }
-        let advance = move || {
+        let advance = move |blocking| {
             for (replica, expiry) in expiring {
-                if current.is_some_and(|current| log_start::advance(&context, &replica, expiry, current)) {
+                if current.is_some_and(|current| log_start::advance(blocking, &context, &replica, expiry, current)) {
                     advanced.push(replica);
                 }
             }
@@ -153,7 +153,7 @@ impl Maintenance {
             context.replicas.checkpoint_log_starts();
             advanced
         };
-        for replica in self.context.io.disk_threads.run(advance).await {
+        for replica in self.context.io.disk_threads.run_blocking(advance).await {
             self.start_job(replica.0.name().topic.clone(), replica.id(), false);
         }
     }

@@ -54,7 +54,7 @@ impl ProducerSource {
         Ok(context
             .io
             .disk_threads
-            .run(move || replica.restore_producers(replay))
+            .run_blocking(move |blocking| replica.restore_producers(blocking, replay))
             .await?)
     }
 

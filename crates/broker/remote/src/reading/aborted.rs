@@ -31,7 +31,9 @@ pub(super) async fn find(
     let replica = context.replica(partition).ok_or(TieringError::NotLeader)?;
     let threads = &context.io.disk_threads;
     // Take the local segments first. Any segment that is deleted before that is among the remote ones.
-    let local = threads.read_cold(move || replica.local_transactions()).await?;
+    let local = threads
+        .read_cold_blocking(move |blocking| replica.local_transactions(blocking))
+        .await?;
     let later = context.log.segments(partition, |segments| {
         let chain = segments.chain(part.offsets.end..local.local_start_offset, &lineage);
         chain

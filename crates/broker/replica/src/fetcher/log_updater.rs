@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use klamm_client::Connection;
 use klamm_config::keys;
+use klamm_io::Blocking;
 use klamm_log::{EpochEndOffset, LogError, TruncationReason};
 use klamm_protocol::Records;
 use klamm_protocol::messages::fetch_response::PartitionData;
@@ -76,13 +77,16 @@ impl LogUpdater<'_> {
             }
             Ok(FollowerStep::Retry) => Outcome::Done,
             Ok(FollowerStep::MarkGap) => {
-                self.on_disk(partition, move |partition| partition.follower_log(position).mark_gap())
-                    .await
+                self.on_disk(partition, move |blocking, partition| {
+                    partition.follower_log(position).mark_gap(blocking)
+                })
+                .await
             }
             Ok(FollowerStep::AppendAroundStart) => {
                 let records = fetched.records.to_vec();
-                let append =
-                    move |partition: &Partition| partition.follower_log(position).append_around_start(&records);
+                let append = move |blocking, partition: &Partition| {
+                    partition.follower_log(position).append_around_start(blocking, &records)
+                };
                 self.on_disk(partition, append).await
             }
             Ok(FollowerStep::Truncate(offset, reason)) => {
@@ -94,7 +98,9 @@ impl LogUpdater<'_> {
                     );
                 }
                 let set_aside = self.fetchers.set_aside.clone();
-                let truncate = move |partition: &Partition| set_aside.truncate(partition, position, offset, reason);
+                let truncate = move |blocking, partition: &Partition| {
+                    set_aside.truncate(blocking, partition, position, offset, reason)
+                };
                 self.on_disk(partition, truncate).await
             }
             Err(error) => self.handle_error(partition, &error),
@@ -114,7 +120,9 @@ impl LogUpdater<'_> {
             );
             let reason = TruncationReason::LeaderEnd(leader_end);
             let set_aside = self.fetchers.set_aside.clone();
-            let truncate = move |partition: &Partition| set_aside.truncate(partition, position, leader_end, reason);
+            let truncate = move |blocking, partition: &Partition| {
+                set_aside.truncate(blocking, partition, position, leader_end, reason)
+            };
             return self.on_disk(partition, truncate).await;
         }
         let Some(leader_start) = self.leader(partition, position).log_start().await else {
@@ -133,7 +141,9 @@ impl LogUpdater<'_> {
              {leader_start} because the local replica's end offset is smaller than the current leader's start offsets.",
             partition.name(), position.offset
         );
-        let truncate_fully = move |partition: &Partition| partition.follower_log(position).truncate_fully(leader_start);
+        let truncate_fully = move |blocking, partition: &Partition| {
+            partition.follower_log(position).truncate_fully(blocking, leader_start)
+        };
         self.on_disk(partition, truncate_fully).await
     }
 
@@ -144,7 +154,11 @@ impl LogUpdater<'_> {
         if !set_aside.is_uncompared(partition, position) {
             return true;
         }
-        let copy = move |partition: &Partition| set_aside.copy_uncompared_log(partition, position).map(|()| false);
+        let copy = move |blocking, partition: &Partition| {
+            set_aside
+                .copy_uncompared_log(blocking, partition, position)
+                .map(|()| false)
+        };
         matches!(self.on_disk(partition, copy).await, Outcome::Done)
     }
 
@@ -171,7 +185,9 @@ impl LogUpdater<'_> {
         if position.offset <= state.log_start_offset && !self.copy_uncompared_log(partition, position).await {
             return Outcome::Pause;
         }
-        let restart = move |partition: &Partition| partition.follower_log(position).restart_after_remote(&state);
+        let restart = move |blocking, partition: &Partition| {
+            partition.follower_log(position).restart_after_remote(blocking, &state)
+        };
         self.on_disk(partition, restart).await
     }
 
@@ -188,14 +204,14 @@ impl LogUpdater<'_> {
     async fn on_disk(
         &self,
         partition: &Arc<Partition>,
-        change: impl FnOnce(&Partition) -> Result<bool, PartitionError> + Send + 'static,
+        change: impl FnOnce(Blocking, &Partition) -> Result<bool, PartitionError> + Send + 'static,
     ) -> Outcome {
         let pending = PendingTruncation::start(partition);
         let changed = partition.clone();
         let done = self
             .fetchers
             .context
-            .run_on_disk_of(partition, move || change(&changed))
+            .run_on_disk_of(partition, move |blocking| change(blocking, &changed))
             .await;
         match done {
             Ok(true) => Outcome::Truncated(pending),

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use klamm_client::{Connection, fetch_partition, fetch_topic, fetched_bytes};
 use klamm_config::keys;
-use klamm_io::{LogRateLimiter, Monotonic, Tasks, time};
+use klamm_io::{Blocking, LogRateLimiter, Monotonic, Tasks, time};
 use klamm_log::{CleanedSegment, LogConfig, LogError, Reconciliation, ReconciliationStep};
 use klamm_protocol::messages::fetch_request::{FetchPartition, FetchRequest};
 use klamm_types::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionId, Uuid};
@@ -127,12 +127,14 @@ impl<'a> Attempt<'a> {
         let cleaner = &fetchers.reconciler.cleaner;
         let claim = cleaner.claim_log(partition).filter(|_| !cleaner.is_moving(partition));
         let _claim = claim.ok_or(AttemptError::Busy)?;
-        let start = move |partition: &Partition| partition.with_log(|log| Reconciliation::start(log, committed));
+        let start = move |blocking, partition: &Partition| {
+            partition.with_log(blocking, |log| Reconciliation::start(log, committed))
+        };
         let pass = Arc::new(Mutex::new(attempt.on_disk(start).await?));
         partition.queue_flush_if_needed();
         let result = attempt.compare(&pass).await;
         if result.is_err() {
-            attempt.on_disk(move |_| Some(pass.lock().abandon())).await?;
+            attempt.on_disk(move |_, _| Some(pass.lock().abandon())).await?;
         }
         result
     }
@@ -171,9 +173,9 @@ impl<'a> Attempt<'a> {
                 caught_up_at = clock.monotonic();
             }
             let shared = pass.clone();
-            let advance = move |partition: &Partition| {
+            let advance = move |blocking, partition: &Partition| {
                 let mut pass = shared.lock();
-                let is_current = partition.inspect_log(|log| pass.is_current(log))?;
+                let is_current = partition.read_log(blocking, |log| pass.is_current(log))?;
                 is_current.then(|| pass.advance(CHUNK_BYTES))
             };
             match self.on_disk(advance).await? {
@@ -187,7 +189,8 @@ impl<'a> Attempt<'a> {
             }
         }
         let shared = pass.clone();
-        let finish = move |partition: &Partition| partition.with_log(|log| shared.lock().finish(log));
+        let finish =
+            move |blocking, partition: &Partition| partition.with_log(blocking, |log| shared.lock().finish(log));
         let is_complete = self.on_disk(finish).await?;
         let removed_records = pass.lock().removed_records();
         tracing::info!(
@@ -204,7 +207,7 @@ impl<'a> Attempt<'a> {
     /// Deletes the copies of the removed records that are proven obsolete. The follower can join the ISR in the meantime.
     async fn review_removed_batches(&self) -> Result<(), AttemptError> {
         let Some(mut review) = self
-            .on_disk(|partition| partition.with_log(Reconciliation::start_review))
+            .on_disk(|blocking, partition| partition.with_log(blocking, Reconciliation::start_review))
             .await?
         else {
             return Ok(());
@@ -212,7 +215,7 @@ impl<'a> Attempt<'a> {
         self.partition.queue_flush_if_needed();
         let mut has_more = true;
         while has_more {
-            let advance = move |partition: &Partition| {
+            let advance = move |blocking, partition: &Partition| {
                 partition
                     .is_online()
                     .then(|| review.advance().map(|has_more| (review, has_more)))
@@ -220,7 +223,7 @@ impl<'a> Attempt<'a> {
             (review, has_more) = self.on_disk(advance).await?;
         }
         let set_aside = self.fetchers.set_aside.clone();
-        let adopt = move |partition: &Partition| {
+        let adopt = move |blocking, partition: &Partition| {
             let kept = review.kept_files().iter().cloned();
             Some(Ok(Vec::from_iter(
                 kept.map(|file| set_aside.adopt(partition, &file).unwrap_or(file)),
@@ -242,12 +245,12 @@ impl<'a> Attempt<'a> {
         let has_caught_up = self.catch_up(PROGRESS_WAIT).await.is_ok();
         let cleaner = self.fetchers.reconciler.cleaner.clone();
         let committed = self.committed;
-        let replace = move |partition: &Partition| {
+        let replace = move |blocking, partition: &Partition| {
             let is_durable = has_caught_up
-                && cleaner.prepare_removal(partition)
-                && partition.inspect_log(|log| log.recovery_point() >= committed) == Some(true);
+                && cleaner.prepare_removal(blocking, partition)
+                && partition.read_log(blocking, |log| log.recovery_point() >= committed) == Some(true);
             Some(if is_durable {
-                partition.replace_segments(segment)
+                partition.replace_segments(blocking, segment)
             } else {
                 segment.discard().map(|()| false)
             })
@@ -354,13 +357,13 @@ impl<'a> Attempt<'a> {
     /// Runs `work` on a disk thread. It returns `None` if the log is offline or has changed.
     async fn on_disk<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&Partition) -> Option<Result<T, LogError>> + Send + 'static,
+        work: impl FnOnce(Blocking, &Partition) -> Option<Result<T, LogError>> + Send + 'static,
     ) -> Result<T, AttemptError> {
         let partition = self.partition.clone();
         match self
             .fetchers
             .context
-            .run_on_disk_of(self.partition, move || work(&partition))
+            .run_on_disk_of(self.partition, move |blocking| work(blocking, &partition))
             .await
         {
             // Retention or a topic deletion has removed the file.

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use klamm_config::{NodeConfig, keys};
-use klamm_io::{LogRateLimiter, Monotonic, TaskKind, Tasks, time, watch};
+use klamm_io::{Blocking, LogRateLimiter, Monotonic, TaskKind, Tasks, time, watch};
 use klamm_log::{CleanableRange, CleaningRound, CleaningStep, LogError};
 use klamm_types::{Offset, PartitionId, Uuid};
 use parking_lot::Mutex;
@@ -197,7 +197,12 @@ impl Cleaner {
     async fn clean_while_configured(self: &Arc<Self>, index: i32, scope: &Tasks) {
         while self.is_configured(index) {
             let cleaner = self.clone();
-            let found = self.context.io.disk_threads.run(move || cleaner.claim_dirtiest()).await;
+            let found = self
+                .context
+                .io
+                .disk_threads
+                .run_blocking(move |blocking| cleaner.claim_dirtiest(blocking))
+                .await;
             let has_cleaned = match found {
                 Some(found) => self.clean(found, scope).await,
                 None => false,
@@ -233,16 +238,16 @@ impl Cleaner {
     }
 
     /// Flushes the log and checkpoints its recovery point before offsets are removed from it, because recovery treats a gap
-    /// above that point as data loss. Returns `false` if the checkpoint was not written. Blocks on disk I/O.
-    pub(crate) fn prepare_removal(&self, partition: &Partition) -> bool {
-        self.flusher.flush(partition);
+    /// above that point as data loss. Returns `false` if the checkpoint was not written.
+    pub(crate) fn prepare_removal(&self, blocking: Blocking, partition: &Partition) -> bool {
+        self.flusher.flush(blocking, partition);
         let unwritten = self.checkpointer.checkpoint_recovery_points();
         !unwritten.contains(&partition.directory_id())
     }
 
     /// Like [`Self::prepare_removal`], but also checkpoints the offset up to which the log is compacted.
-    pub(super) fn prepare_replacement(&self, partition: &Partition) -> bool {
-        self.prepare_removal(partition)
+    pub(super) fn prepare_replacement(&self, blocking: Blocking, partition: &Partition) -> bool {
+        self.prepare_removal(blocking, partition)
             && !self
                 .checkpointer
                 .checkpoint_cleaned()
@@ -250,7 +255,7 @@ impl Cleaner {
     }
 
     /// Selects and claims the log with the highest dirty ratio among those due for cleaning.
-    fn claim_dirtiest(self: &Arc<Self>) -> Option<ClaimedLog> {
+    fn claim_dirtiest(self: &Arc<Self>, blocking: Blocking) -> Option<ClaimedLog> {
         self.last_scan_at
             .store(self.context.io.clock.monotonic().0, Ordering::Relaxed);
         let is_hosted = |(topic, partition): &(Uuid, PartitionId)| self.table.identified(*topic, *partition).is_some();
@@ -262,8 +267,9 @@ impl Cleaner {
             if is_uncleanable || self.is_moving(&partition) {
                 continue;
             }
-            let state =
-                partition.read_log(|log| CleanableRange::of(log).map(|found| (found, log.config().min_dirty_ratio)));
+            let state = partition.read_log(blocking, |log| {
+                CleanableRange::of(log).map(|found| (found, log.config().min_dirty_ratio))
+            });
             let (cleanable, min_ratio) = match state {
                 Some(Ok((Some(cleanable), min_ratio))) => (cleanable, min_ratio),
                 Some(Err(error)) => {
@@ -301,7 +307,9 @@ impl Cleaner {
         let target = partition.clone();
         let started = self
             .context
-            .run_on_disk_of(&partition, move || cleaner.start_round(&target, &cleanable))
+            .run_on_disk_of(&partition, move |blocking| {
+                cleaner.start_round(blocking, &target, &cleanable)
+            })
             .await;
         let mut cleaning = match started {
             Some(Ok(cleaning)) => cleaning,
@@ -316,8 +324,8 @@ impl Cleaner {
         loop {
             let cleaner = self.clone();
             let target = partition.clone();
-            let step = move || {
-                let step = cleaner.clean_chunk(&target, &mut cleaning);
+            let step = move |blocking| {
+                let step = cleaner.clean_chunk(blocking, &target, &mut cleaning);
                 (cleaning, step)
             };
             let (returned, step) = self.context.run_on_disk_of(&partition, step).await;
@@ -355,9 +363,10 @@ impl Cleaner {
         false
     }
 
-    /// Prepares a round of cleaning. Blocks on disk I/O.
+    /// Prepares a round of cleaning.
     fn start_round(
         &self,
+        blocking: Blocking,
         partition: &Partition,
         cleanable: &CleanableRange,
     ) -> Option<Result<CleaningRound, LogError>> {
@@ -366,14 +375,21 @@ impl Cleaner {
         let default_bytes_max = self.context.io.memory_limit.map(|limit| limit / MEMORY_LIMIT_DIVISOR);
         let map_bytes =
             config.buffer_bytes(keys::LOG_CLEANER_DEDUPE_BUFFER_SIZE, default_bytes_max) / i64::from(threads);
-        if !self.prepare_removal(partition) {
+        if !self.prepare_removal(blocking, partition) {
             return None;
         }
-        partition.with_log(|log| log.start_cleaning(cleanable, usize::try_from(map_bytes).unwrap_or(0)))
+        partition.with_log(blocking, |log| {
+            log.start_cleaning(cleanable, usize::try_from(map_bytes).unwrap_or(0))
+        })
     }
 
-    /// Cleans one chunk. Blocks on disk I/O.
-    fn clean_chunk(&self, partition: &Partition, cleaning: &mut CleaningRound) -> Result<ChunkResult, LogError> {
+    /// Cleans one chunk.
+    fn clean_chunk(
+        &self,
+        blocking: Blocking,
+        partition: &Partition,
+        cleaning: &mut CleaningRound,
+    ) -> Result<ChunkResult, LogError> {
         // Abort the round if the log is offline or being moved, because a move cannot proceed until the round ends.
         if !partition.is_online() || self.move_table.copy_of(partition).is_some() {
             return Ok(ChunkResult::Aborted);
@@ -381,7 +397,7 @@ impl Cleaner {
         match cleaning.advance(CHUNK_BYTES) {
             Ok(CleaningStep::Progress(bytes)) => Ok(ChunkResult::Worked(bytes)),
             Ok(CleaningStep::Finished(offset)) => Ok(ChunkResult::Ended(offset)),
-            Ok(CleaningStep::Cleaned(segment)) => Ok(if partition.replace_segments(segment)? {
+            Ok(CleaningStep::Cleaned(segment)) => Ok(if partition.replace_segments(blocking, segment)? {
                 ChunkResult::Worked(0)
             } else {
                 ChunkResult::Aborted
@@ -401,8 +417,8 @@ impl Cleaner {
     ) {
         let cleaner = self.clone();
         let cleaned = partition.clone();
-        let finish = move || {
-            cleaned.with_log(|log| log.finish_cleaning(&cleaning, to));
+        let finish = move |blocking| {
+            cleaned.with_log(blocking, |log| log.finish_cleaning(&cleaning, to));
             cleaner.checkpointer.checkpoint_cleaned();
             cleaning
         };

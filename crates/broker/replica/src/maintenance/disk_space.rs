@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use klamm_io::Monotonic;
+use klamm_io::{Blocking, Monotonic};
 use klamm_log::PartitionLog;
 use klamm_types::TopicName;
 
@@ -47,7 +47,7 @@ impl DiskSpaceMonitor {
 
     /// Logs each disk that has less free space than its reserve, together with its largest topics. Runs retention early if
     /// any disk is that full.
-    pub(crate) fn check_free_space(&self) {
+    pub(crate) fn check_free_space(&self, blocking: Blocking) {
         let mut is_scarce = false;
         for directory in self.directories.online().filter(|directory| !directory.is_hung()) {
             let Some(space) = directory.disk_guard().space_below_reserve() else {
@@ -85,7 +85,7 @@ impl DiskSpaceMonitor {
             );
         }
         if is_scarce {
-            self.retention.delete_expired_segments();
+            self.retention.delete_expired_segments(blocking);
         }
     }
 
@@ -98,20 +98,20 @@ impl DiskSpaceMonitor {
             return;
         }
         let monitor = self.clone();
-        let free = move || {
+        let free = move |blocking| {
             // Run retention in all log directories, because several directories may share the full disk.
-            monitor.retention.delete_expired_segments();
-            monitor.remove_deleted_now();
+            monitor.retention.delete_expired_segments(blocking);
+            monitor.remove_deleted_now(blocking);
             full.iter().for_each(|directory| monitor.take_reserve_back(directory));
         };
-        self.context.io.disk_threads.run(free).await;
+        self.context.io.disk_threads.run_blocking(free).await;
     }
 
     /// Removes deleted files without the usual delay, because there are no readers yet.
-    fn remove_deleted_now(&self) {
+    fn remove_deleted_now(&self, blocking: Blocking) {
         self.deleter.remove_due_dirs(Monotonic(u64::MAX));
         for partition in self.context.work.partitions(Work::Stored) {
-            let deleted = partition.with_log(PartitionLog::take_deleted_files);
+            let deleted = partition.with_log(blocking, PartitionLog::take_deleted_files);
             if let Some(Err(e)) = deleted.map(|files| files.remove()) {
                 self.failures.handle_maintenance_error(&partition, &e);
             }

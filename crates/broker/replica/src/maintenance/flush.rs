@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use klamm_io::{Monotonic, TaskKind, Tasks, time};
+use klamm_io::{Blocking, Monotonic, TaskKind, Tasks, time};
 use klamm_log::{LogSnapshot, PartitionLog};
 use klamm_types::{Offset, Uuid};
 
@@ -58,25 +58,25 @@ impl Flusher {
     }
 
     /// Flushes the logs that are due according to `flush.ms`.
-    pub(crate) fn flush_due(&self) {
+    pub(crate) fn flush_due(&self, blocking: Blocking) {
         for partition in self.context.work.responsive_partitions(Work::TimedFlush) {
-            if partition.inspect_log(PartitionLog::is_flush_due) == Some(true) {
-                self.flush(&partition);
+            if partition.read_log(blocking, PartitionLog::is_flush_due) == Some(true) {
+                self.flush(blocking, &partition);
             }
         }
     }
 
     /// Flushes a log without blocking appends. Anything left unflushed is retried later.
-    pub(crate) fn flush(&self, partition: &Partition) {
-        let _files = partition.disk_work.hold_files();
-        let plan = match partition.with_log(PartitionLog::start_flush) {
+    pub(crate) fn flush(&self, blocking: Blocking, partition: &Partition) {
+        let _files = partition.disk_work.hold_files(blocking);
+        let plan = match partition.with_log(blocking, PartitionLog::start_flush) {
             Some(Ok(plan)) => plan,
             Some(Err(error)) => return self.failures.log_failed(partition, &error),
             None => return,
         };
         let outcome = partition.disk().health().track_sync(|| plan.run());
         self.failures
-            .run_on_log(partition, |log| log.finish_flush(&plan, outcome));
+            .run_on_log(blocking, partition, |log| log.finish_flush(&plan, outcome));
     }
 
     /// Starts the task that performs queued flushes. It stops with `tasks`. The task calls `report_log_start` for each
@@ -99,13 +99,13 @@ impl Flusher {
                     () = time::sleep(wait), if checkpoint_due.is_some() => {
                         checkpoint_due = None;
                         let checkpointer = flusher.checkpointer.clone();
-                        let write = move || checkpointer.checkpoint_logs();
+                        let write = move |_| checkpointer.checkpoint_logs();
                         flusher.context.run_until_disk_hangs(&scope, vec![write]).await;
                         flusher.flush_queue.resume_postponed();
                     }
                     () = flusher.flush_queue.wait_for_log_start_work() => {
                         let checkpointer = flusher.checkpointer.clone();
-                        let write = move || drop(checkpointer.checkpoint_log_starts());
+                        let write = move |_| drop(checkpointer.checkpoint_log_starts());
                         flusher.context.run_until_disk_hangs(&scope, vec![write]).await;
                         flusher.flush_queue.take_log_start_reports().iter().for_each(&report_log_start);
                     }
@@ -137,14 +137,14 @@ impl Flusher {
     async fn sync_each<T: Send + 'static>(
         self: &Arc<Self>,
         partitions: Vec<Arc<Partition>>,
-        sync: fn(&Self, &Partition) -> T,
+        sync: fn(&Self, Blocking, &Partition) -> T,
     ) -> Vec<T> {
         let mut disks: BTreeMap<Uuid, (Arc<DiskGuard>, Vec<_>)> = BTreeMap::new();
         for partition in partitions {
             let entry = disks.entry(partition.directory_id());
             let (_, jobs) = entry.or_insert_with(|| (partition.disk().clone(), Vec::new()));
             let flusher = self.clone();
-            jobs.push(move || sync(&flusher, &partition));
+            jobs.push(move |blocking| sync(&flusher, blocking, &partition));
         }
         let mut running = Vec::new();
         let mut results = Vec::new();
@@ -173,17 +173,17 @@ impl Flusher {
     }
 
     /// Flushes the log's rolled segments without blocking appends.
-    pub(crate) fn flush_sealed(&self, partition: &Partition) {
-        let _files = partition.disk_work.hold_files();
+    pub(crate) fn flush_sealed(&self, blocking: Blocking, partition: &Partition) {
+        let _files = partition.disk_work.hold_files(blocking);
         partition.disk_work.clear_flush_queued();
-        if let Some(error) = partition.take_error() {
+        if let Some(error) = partition.take_error(blocking) {
             self.failures.log_failed(partition, &error);
         }
         loop {
-            let done = match partition.with_log(PartitionLog::start_flush_sealed) {
+            let done = match partition.with_log(blocking, PartitionLog::start_flush_sealed) {
                 Some(Ok(Some(plan))) => {
                     let outcome = partition.disk().health().track_sync(|| plan.run());
-                    partition.with_log(|log| log.finish_flush(&plan, outcome))
+                    partition.with_log(blocking, |log| log.finish_flush(&plan, outcome))
                 }
                 Some(Err(e)) => Some(Err(e)),
                 Some(Ok(None)) | None => return,
@@ -251,10 +251,10 @@ impl Flusher {
         !self.sync_each(partitions, Self::commit_log).await.contains(&false)
     }
 
-    fn commit_log(&self, partition: &Partition) -> bool {
+    fn commit_log(&self, blocking: Blocking, partition: &Partition) -> bool {
         partition.disk_work.clear_group_commit_queued();
         let end = partition.inspect(LogSnapshot::log_end_offset).unwrap_or(Offset::ZERO);
-        self.flush(partition);
+        self.flush(blocking, partition);
         partition.finish_group_commit(end)
     }
 }

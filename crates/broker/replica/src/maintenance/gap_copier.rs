@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use klamm_io::{Disk, LogRateLimiter, time};
+use klamm_io::{Blocking, Disk, LogRateLimiter, time};
 use klamm_log::{SegmentExport, TailPart};
 use klamm_records::{Batch, Batches};
 use klamm_types::{LeaderEpoch, NodeId, Offset};
@@ -181,11 +181,12 @@ impl GapCopier {
     }
 
     /// Describes a copied gap that its log still has, in a clause whose subject is this broker. The files are the only
-    /// evidence of a gap in a compacted log, and they survive a restart. Blocks on disk I/O.
-    pub(super) fn describe_unrestored(&self, table: &TopicTable) -> Option<String> {
+    /// evidence of a gap in a compacted log, and they survive a restart.
+    pub(super) fn describe_unrestored(&self, blocking: Blocking, table: &TopicTable) -> Option<String> {
         self.set_aside.files.gap_files().into_iter().find_map(|file| {
             let partition = table.identified(file.topic_id, file.partition)?;
-            let is_unrestored = !partition.is_disk_hung() && !self.is_copying(&partition) && lacks(&partition, &file);
+            let is_unrestored =
+                !partition.is_disk_hung() && !self.is_copying(&partition) && lacks(blocking, &partition, &file);
             is_unrestored.then(|| {
                 format!(
                     "cannot restore records that another replica had between the offsets {} and {} of {}. Move the \
@@ -314,11 +315,11 @@ impl GapCopier {
 
     async fn has_records(&self, partition: &Arc<Partition>, offsets: Range<Offset>) -> bool {
         let partition = partition.clone();
-        let check = move || {
-            let part = partition.read_log(|log| TailPart::first_from(log, offsets.start));
+        let check = move |blocking| {
+            let part = partition.read_log(blocking, |log| TailPart::first_from(log, offsets.start));
             matches!(part, Some(Ok(Some(part))) if part.offsets.start < offsets.end)
         };
-        self.context.io.disk_threads.run(check).await
+        self.context.io.disk_threads.run_blocking(check).await
     }
 
     /// Copies the replica's batches in `remaining` that this log lacks, and advances its start past them.
@@ -344,8 +345,8 @@ impl GapCopier {
             let set_aside = self.set_aside.clone();
             let partition = partition.clone();
             let gap = remaining.clone();
-            let store = move || store_missing_batches(&set_aside, &partition, &records, &gap);
-            self.context.io.disk_threads.run(store).await?;
+            let store = move |blocking| store_missing_batches(blocking, &set_aside, &partition, &records, &gap);
+            self.context.io.disk_threads.run_blocking(store).await?;
             remaining.start = next;
         }
         Ok(())
@@ -409,26 +410,27 @@ impl Gap {
     }
 }
 
-/// Returns whether the first or the last batch of `file` is missing within the local log, or unreadable. Blocks on disk I/O.
-fn lacks(partition: &Partition, file: &GapFile) -> bool {
+/// Returns whether the first or the last batch of `file` is missing within the local log, or unreadable.
+fn lacks(blocking: Blocking, partition: &Partition, file: &GapFile) -> bool {
     let local = partition.inspect(|log| log.local_start_offset()..log.status().log_end_offset);
     [file.first, file.last].into_iter().any(|offset| {
         local.as_ref().is_some_and(|local| local.contains(&offset)) && {
-            let own = partition.read_log(|log| TailPart::first_header_from(log, offset));
+            let own = partition.read_log(blocking, |log| TailPart::first_header_from(log, offset));
             !matches!(own, Some(Ok(Some(own))) if own.base_offset() <= offset)
         }
     })
 }
 
-/// Sets aside the batches in `gap` that the log lacks or cannot read. Blocks on disk I/O.
+/// Sets aside the batches in `gap` that the log lacks or cannot read.
 fn store_missing_batches(
+    blocking: Blocking,
     set_aside: &SetAsideRecords,
     partition: &Partition,
     records: &[u8],
     gap: &Range<Offset>,
 ) -> Result<(), String> {
     let missing = Vec::from_iter(batches_in(records, gap).filter(|batch| {
-        let own = partition.read_log(|log| TailPart::first_header_from(log, batch.first_offset()));
+        let own = partition.read_log(blocking, |log| TailPart::first_header_from(log, batch.first_offset()));
         !matches!(own, Some(Ok(Some(own))) if own.next_offset() == batch.next_offset())
     }));
     let Some((first, last)) = missing.first().zip(missing.last()) else {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use klamm_client::{Connection, fetch_partition, fetch_topic, fetched_bytes, fetched_partition};
 use klamm_config::keys;
-use klamm_io::{LogRateLimiter, time};
+use klamm_io::{Blocking, LogRateLimiter, time};
 use klamm_log::{Corruption, LogError, MissingOffsets, OpenTransactions, PartitionLog, Repair, keep_missing_batches};
 use klamm_protocol::messages::fetch_request::FetchRequest;
 use klamm_records::Batches;
@@ -157,9 +157,9 @@ impl SegmentRepairer {
             .copy_segment(&connection, partition, segment, None)
             .await?
             .ok_or_else(changed)?;
-        let (is_usable, repair) = self.on_disk(move || Ok((repair.fills_gap(start), repair))).await?;
+        let (is_usable, repair) = self.on_disk(move |_| Ok((repair.fills_gap(start), repair))).await?;
         if !is_usable {
-            self.on_disk(move || repair.abandon()).await?;
+            self.on_disk(move |_| repair.abandon()).await?;
         } else if !self.swap_in(partition, repair).await? {
             return Err(changed());
         }
@@ -179,8 +179,8 @@ impl SegmentRepairer {
         if partition.inspect(|log| segment >= log.segments().active_base_offset()) == Some(true) {
             let failures = self.failures.clone();
             let partition = partition.clone();
-            let roll = move || failures.run_on_log(&partition, PartitionLog::roll);
-            self.context.io.disk_threads.run(roll).await;
+            let roll = move |blocking| failures.run_on_log(blocking, &partition, PartitionLog::roll);
+            self.context.io.disk_threads.run_blocking(roll).await;
         }
     }
 
@@ -221,8 +221,8 @@ impl SegmentRepairer {
             return Ok(false);
         };
         let target = partition.clone();
-        let compare = move || {
-            let verdict = target.inspect_log(|log| {
+        let compare = move |blocking| {
+            let verdict = target.read_log(blocking, |log| {
                 (
                     repair.loses_records(log),
                     repair.fits_into(log),
@@ -231,26 +231,26 @@ impl SegmentRepairer {
             });
             (repair, verdict.unwrap_or_default())
         };
-        let (repair, (loses_records, fits, matches)) = self.context.io.disk_threads.run(compare).await;
+        let (repair, (loses_records, fits, matches)) = self.context.io.disk_threads.run_blocking(compare).await;
         if loses_records {
-            self.on_disk(move || repair.abandon()).await?;
+            self.on_disk(move |_| repair.abandon()).await?;
             return Err("the replica lacks some records of the segment".to_owned());
         }
         if !is_in_sync && !matches {
-            self.on_disk(move || repair.abandon()).await?;
+            self.on_disk(move |_| repair.abandon()).await?;
             return Err("the replica is out of sync, and its version of the segment differs".to_owned());
         }
         if fits {
             return self.swap_in(partition, repair).await;
         }
-        self.on_disk(move || repair.abandon()).await?;
+        self.on_disk(move |_| repair.abandon()).await?;
         let mut repaired = None;
         let result = self
             .copy_all_segments(&connection, partition, damage.segment, &mut repaired)
             .await;
         match repaired {
             Some(repair) if result == Ok(true) => self.swap_in(partition, repair).await,
-            Some(repair) => self.on_disk(move || repair.abandon()).await.and(result),
+            Some(repair) => self.on_disk(move |_| repair.abandon()).await.and(result),
             None => result,
         }
     }
@@ -266,20 +266,27 @@ impl SegmentRepairer {
     ) -> Result<bool, RepairError> {
         let prepare = |log: &mut PartitionLog| (Repair::prepare_full_copy(log), log.config().delete_retention_ms);
         let target = partition.clone();
-        let prepared = self.context.io.disk_threads.run(move || target.with_log(prepare));
+        let prepared = self
+            .context
+            .io
+            .disk_threads
+            .run_blocking(move |blocking| target.with_log(blocking, prepare));
         let Some((segments, retention_ms)) = prepared.await else {
             return Ok(false);
         };
         let cleaner = self.cleaner.clone();
         let target = partition.clone();
-        if !self.on_disk(move || Ok(cleaner.prepare_replacement(&target))).await? {
+        if !self
+            .on_disk(move |blocking| Ok(cleaner.prepare_replacement(blocking, &target)))
+            .await?
+        {
             return Err("cannot write the checkpoints".to_owned());
         }
         let clock = &self.context.io.clock;
         let mut previous_sizes = None;
         for _ in 0..2 {
             if let Some(outdated) = repaired.take() {
-                self.on_disk(move || outdated.abandon()).await?;
+                self.on_disk(move |_| outdated.abandon()).await?;
             }
             let started = clock.wall();
             let mut transactions = OpenTransactions::default();
@@ -317,9 +324,9 @@ impl SegmentRepairer {
         transactions: Option<OpenTransactions>,
     ) -> Result<Option<Repair>, RepairError> {
         let target = partition.clone();
-        let start = move || {
+        let start = move |blocking| {
             target
-                .with_log(|log| Repair::start(log, segment, transactions))
+                .with_log(blocking, |log| Repair::start(log, segment, transactions))
                 .unwrap_or(Ok(None))
         };
         let Some(mut repair) = self.on_disk(start).await? else {
@@ -352,17 +359,18 @@ impl SegmentRepairer {
     async fn swap_in(&self, partition: &Arc<Partition>, repair: Repair) -> Result<bool, RepairError> {
         let target = partition.clone();
         let set_aside = self.set_aside.clone();
-        self.on_disk(move || replace_segment(&target, repair, &set_aside)).await
+        self.on_disk(move |blocking| replace_segment(blocking, &target, repair, &set_aside))
+            .await
     }
 
     async fn on_disk<T: Send + 'static>(
         &self,
-        work: impl FnOnce() -> Result<T, LogError> + Send + 'static,
+        work: impl FnOnce(Blocking) -> Result<T, LogError> + Send + 'static,
     ) -> Result<T, RepairError> {
         self.context
             .io
             .disk_threads
-            .run(work)
+            .run_blocking(work)
             .await
             .map_err(|error| error.to_string())
     }
@@ -424,8 +432,13 @@ impl SegmentRepairer {
 }
 
 /// Replaces a segment with its copy. After an unproven election, a gap in the copy may be a loss instead of compaction, so the
-/// original's batches in it are set aside first. Blocks on disk I/O.
-fn replace_segment(partition: &Partition, repair: Repair, set_aside: &SetAsideRecords) -> Result<bool, LogError> {
+/// original's batches in it are set aside first.
+fn replace_segment(
+    blocking: Blocking,
+    partition: &Partition,
+    repair: Repair,
+    set_aside: &SetAsideRecords,
+) -> Result<bool, LogError> {
     let copy = repair.finish()?;
     let segment = copy.base_offset();
     let found = partition.inspect(|log| (log.log_start_offset().max(segment), log.segments().is_corrupt(segment)));
@@ -444,7 +457,7 @@ fn replace_segment(partition: &Partition, repair: Repair, set_aside: &SetAsideRe
             );
         }
     }
-    partition.replace_segments(copy)
+    partition.replace_segments(blocking, copy)
 }
 
 fn is_damaged(partition: &Partition, damage: &Corruption) -> bool {

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use klamm_io::Blocking;
 use klamm_log::SnapshotSync;
 
 use crate::context::BrokerContext;
@@ -33,12 +34,12 @@ impl Retention {
         })
     }
 
-    pub(crate) fn delete_expired_segments(&self) {
+    pub(crate) fn delete_expired_segments(&self, blocking: Blocking) {
         let mut has_deleted = false;
         for partition in self.context.work.responsive_partitions(Work::Stored) {
-            let snapshots = self.sync_producer_snapshots(&partition);
-            let _files = partition.disk_work.hold_files();
-            let plan = partition.with_log(|log| log.start_retention(snapshots.as_ref()));
+            let snapshots = self.sync_producer_snapshots(blocking, &partition);
+            let _files = partition.disk_work.hold_files(blocking);
+            let plan = partition.with_log(blocking, |log| log.start_retention(snapshots.as_ref()));
             // Retention may have rolled the active segment, which a tiered log uploads only after a flush.
             partition.queue_flush_if_needed();
             let plan = match plan {
@@ -52,7 +53,7 @@ impl Retention {
             has_deleted |= plan.segments_count > 0;
             let outcome = plan.run();
             self.failures
-                .run_on_log(&partition, |log| log.finish_retention(outcome));
+                .run_on_log(blocking, &partition, |log| log.finish_retention(outcome));
         }
         if has_deleted {
             // Checkpoint the new log start offsets now, so that followers can report them. Until a leader knows a
@@ -63,21 +64,21 @@ impl Retention {
     }
 
     /// Prepares the local retention of a tiered log. It may replay whole segments, so replays and syncs hold no lock.
-    fn sync_producer_snapshots(&self, partition: &Partition) -> Option<SnapshotSync> {
-        let started = partition.with_log(|log| SnapshotSync::start(log))?;
+    fn sync_producer_snapshots(&self, blocking: Blocking, partition: &Partition) -> Option<SnapshotSync> {
+        let started = partition.with_log(blocking, |log| SnapshotSync::start(log))?;
         let started = started.inspect_err(|e| self.failures.handle_maintenance_error(partition, e));
         let mut snapshots = started.ok()??;
-        let outcome = snapshots.run(|rebuilt| partition.with_log(|log| rebuilt.store(log)).unwrap_or(Ok(())));
+        let outcome = snapshots.run(|rebuilt| partition.with_log(blocking, |log| rebuilt.store(log)).unwrap_or(Ok(())));
         self.failures
-            .run_on_log(partition, |log| snapshots.finish(log, outcome));
+            .run_on_log(blocking, partition, |log| snapshots.finish(log, outcome));
         Some(snapshots)
     }
 
-    pub(crate) fn remove_due_files(&self) {
+    pub(crate) fn remove_due_files(&self, blocking: Blocking) {
         let now = self.context.io.clock.monotonic();
         for partition in self.context.work.responsive_partitions(Work::FileRemoval) {
-            let _files = partition.disk_work.hold_files();
-            let due = partition.with_log(|log| {
+            let _files = partition.disk_work.hold_files(blocking);
+            let due = partition.with_log(blocking, |log| {
                 let is_due = log.next_removal().is_some_and(|at| at <= now);
                 is_due.then(|| log.take_due_files())
             });
@@ -89,20 +90,20 @@ impl Retention {
         }
     }
 
-    pub(crate) fn expire_producers(&self) {
+    pub(crate) fn expire_producers(&self, blocking: Blocking) {
         for partition in self.context.work.responsive_partitions(Work::ProducerExpiry) {
-            partition.with_log(|log| log.shrink_producers(IDLE_PRODUCER_TIME));
+            partition.with_log(blocking, |log| log.shrink_producers(IDLE_PRODUCER_TIME));
         }
     }
 
     /// Shrinks the producer state early if the process has used half of its memory limit.
-    pub(crate) fn shrink_producers_if_short(&self) {
+    pub(crate) fn shrink_producers_if_short(&self, blocking: Blocking) {
         if !self.context.io.uses_memory_share(50) {
             return;
         }
         for partition in self.context.work.responsive_partitions(Work::ProducerExpiry) {
             if partition.inspect(|log| log.status().has_shrinkable_producers) == Some(true) {
-                partition.with_log(|log| log.shrink_producers(MEMORY_CHECK_INTERVAL));
+                partition.with_log(blocking, |log| log.shrink_producers(MEMORY_CHECK_INTERVAL));
             }
         }
     }

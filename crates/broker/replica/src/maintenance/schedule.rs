@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_config::{NodeConfig, keys};
-use klamm_io::{TaskKind, Tasks, time, watch};
+use klamm_io::{Blocking, TaskKind, Tasks, time, watch};
 
 use crate::context::BrokerContext;
 use crate::loading::LoadingStatus;
@@ -78,14 +78,14 @@ pub(crate) struct Scheduler {
 
 impl Scheduler {
     /// Starts a task that calls `round` on `owner`, on a disk thread. A round that has started is completed.
-    pub(crate) fn spawn<T>(&self, kind: TaskKind, schedule: Schedule, owner: &Arc<T>, round: fn(&T))
+    pub(crate) fn spawn<T>(&self, kind: TaskKind, schedule: Schedule, owner: &Arc<T>, round: fn(&T, Blocking))
     where
         T: Send + Sync + 'static,
     {
         self.tasks.spawn(kind, self.clone().run(schedule, owner.clone(), round));
     }
 
-    async fn run<T: Send + Sync + 'static>(self, schedule: Schedule, owner: Arc<T>, round: fn(&T)) {
+    async fn run<T: Send + Sync + 'static>(self, schedule: Schedule, owner: Arc<T>, round: fn(&T, Blocking)) {
         if schedule.awaits_logs {
             tokio::select! {
                 biased;
@@ -101,11 +101,11 @@ impl Scheduler {
                 () = time::sleep(delay) => {}
             }
             let owner = owner.clone();
-            let job = move || round(&owner);
+            let job = move |blocking| round(&owner, blocking);
             if schedule.skips_hung_disks {
                 self.context.run_until_disk_hangs(&self.tasks, vec![job]).await;
             } else {
-                self.context.io.disk_threads.run(job).await;
+                self.context.io.disk_threads.run_blocking(job).await;
             }
             next = schedule.interval;
         }

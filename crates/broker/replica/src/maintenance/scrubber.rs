@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use klamm_config::keys;
-use klamm_io::{TaskKind, Tasks, time};
+use klamm_io::{Blocking, TaskKind, Tasks, time};
 use klamm_log::{Corruption, FileRegion, LogError, Scrub, ScrubStep};
 use klamm_types::{Offset, TopicPartition};
 use parking_lot::Mutex;
@@ -67,9 +67,8 @@ impl Scrubber {
     }
 
     /// Describes the gaps that cannot be filled in a clause whose subject is this broker. Returns `None` if there are none.
-    /// Blocks on disk I/O.
-    pub(crate) fn describe_unrestorable(&self) -> Option<String> {
-        if let Some(problem) = self.gap_copier.describe_unrestored(&self.table) {
+    pub(crate) fn describe_unrestorable(&self, blocking: Blocking) -> Option<String> {
+        if let Some(problem) = self.gap_copier.describe_unrestored(blocking, &self.table) {
             return Some(problem);
         }
         let names = self.unrestorable.lock();
@@ -161,8 +160,8 @@ impl Scrubber {
     async fn check_for_gap(self: &Arc<Self>, partition: &Arc<Partition>) {
         let scrubber = self.clone();
         let partition = partition.clone();
-        let check = move || scrubber.missing_segments.check(&partition);
-        self.context.io.disk_threads.run(check).await;
+        let check = move |blocking| scrubber.missing_segments.check(blocking, &partition);
+        self.context.io.disk_threads.run_blocking(check).await;
     }
 
     /// Retries independently of the rounds, because the replica with the records may join the ISR later.
@@ -215,8 +214,8 @@ impl Scrubber {
             return None;
         }
         let partition = partition.clone();
-        let start = move || partition.inspect_log(|log| Scrub::start(log, offset)).flatten();
-        self.context.io.disk_threads.run(start).await
+        let start = move |blocking| partition.read_log(blocking, |log| Scrub::start(log, offset)).flatten();
+        self.context.io.disk_threads.run_blocking(start).await
     }
 
     async fn scrub(self: &Arc<Self>, partition: &Arc<Partition>, mut scrub: Scrub, rate: &ReadRate) {
@@ -233,13 +232,18 @@ impl Scrubber {
     async fn check_chunk(self: &Arc<Self>, partition: &Arc<Partition>, scrub: Scrub) -> Option<(Scrub, u64)> {
         let scrubber = self.clone();
         let partition = partition.clone();
-        let check = move || scrubber.check_chunk_blocking(&partition, scrub);
-        self.context.io.disk_threads.run(check).await
+        let check = move |blocking| scrubber.check_chunk_blocking(blocking, &partition, scrub);
+        self.context.io.disk_threads.run_blocking(check).await
     }
 
-    fn check_chunk_blocking(&self, partition: &Partition, mut scrub: Scrub) -> Option<(Scrub, u64)> {
+    fn check_chunk_blocking(
+        &self,
+        blocking: Blocking,
+        partition: &Partition,
+        mut scrub: Scrub,
+    ) -> Option<(Scrub, u64)> {
         let result = scrub.advance(CHUNK_BYTES);
-        if partition.inspect_log(|log| scrub.is_current(log)) != Some(true) {
+        if partition.read_log(blocking, |log| scrub.is_current(log)) != Some(true) {
             return None;
         }
         match result {
@@ -252,11 +256,11 @@ impl Scrubber {
                 let name = partition.name();
                 let segment = scrub.base_offset();
                 tracing::warn!(partition = %name, %segment, "an index or producer snapshot is missing or corrupt; rebuilding it");
-                if let Some(Err(error)) = partition.rewrite_indexes(|log| log.repair_indexes(segment)) {
+                if let Some(Err(error)) = partition.rewrite_indexes(blocking, |log| log.repair_indexes(segment)) {
                     self.failures.handle_maintenance_error(partition, &error);
                 }
             }
-            Ok(ScrubStep::CorruptBatch(damage)) => self.record_damage(partition, damage),
+            Ok(ScrubStep::CorruptBatch(damage)) => self.record_damage(blocking, partition, damage),
             // Retention or topic deletion removed the file first.
             Err(error) if error.is_missing_file() => {}
             Err(error) => self.failures.log_failed(partition, &error),
@@ -309,7 +313,12 @@ impl Scrubber {
     ///
     /// # Errors
     /// Fails if the records are corrupt. The reader can retry after the repair.
-    pub(crate) fn check_region(&self, partition: &Partition, region: &FileRegion) -> Result<(), PartitionError> {
+    pub(crate) fn check_region(
+        &self,
+        blocking: Blocking,
+        partition: &Partition,
+        region: &FileRegion,
+    ) -> Result<(), PartitionError> {
         region.prefetch();
         let Some(damage) = region.find_corruption()? else {
             return Ok(());
@@ -318,17 +327,17 @@ impl Scrubber {
             path: format!("{}, segment {}", partition.name(), damage.segment).into(),
             reason: damage.reason.clone(),
         };
-        match partition.read_log(|log| log.segments().is_region_valid(region)) {
-            Some(true) => self.record_damage(partition, damage),
+        match partition.read_log(blocking, |log| log.segments().is_region_valid(region)) {
+            Some(true) => self.record_damage(blocking, partition, damage),
             // The log was truncated or the segment replaced in the meantime, so check the current segment separately.
             _ => self.corrupt_segments.add_suspect(partition, damage.segment),
         }
         Err(error.into())
     }
 
-    fn record_damage(&self, partition: &Partition, damage: Corruption) {
+    fn record_damage(&self, blocking: Blocking, partition: &Partition, damage: Corruption) {
         let key = (partition.topic_id(), partition.name().partition, damage.segment);
-        if partition.with_log(|log| log.segments().mark_corrupt(&damage)) != Some(true) {
+        if partition.with_log(blocking, |log| log.segments().mark_corrupt(&damage)) != Some(true) {
             return;
         }
         tracing::error!(

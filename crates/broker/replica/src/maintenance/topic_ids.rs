@@ -5,7 +5,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use klamm_io::{OpenMode, is_out_of_descriptors};
+use klamm_io::{Blocking, OpenMode, is_out_of_descriptors};
 use klamm_log::PartitionLog;
 use klamm_types::Uuid;
 use parking_lot::Mutex;
@@ -45,7 +45,7 @@ impl TopicIdSyncer {
     }
 
     /// Makes the topic IDs of new partitions durable. A partition whose sync cannot finish stays queued for the next call.
-    pub(crate) fn sync_topic_ids(&self) {
+    pub(crate) fn sync_topic_ids(&self, blocking: Blocking) {
         let partitions = self.context.work.partitions(Work::TopicIdSync);
         for directory in self.directories.all() {
             let own = partitions
@@ -56,15 +56,15 @@ impl TopicIdSyncer {
                 && let Some(_syncing) = self.syncing[&directory.id()].try_lock()
                 && directory.is_responsive()
             {
-                self.sync_directory(directory, own);
+                self.sync_directory(blocking, directory, own);
             }
         }
     }
 
-    fn sync_directory(&self, directory: &Directory, partitions: Vec<Arc<Partition>>) {
+    fn sync_directory(&self, blocking: Blocking, directory: &Directory, partitions: Vec<Arc<Partition>>) {
         let mut written = Vec::new();
         for partition in partitions {
-            match partition.with_log(PartitionLog::start_topic_id_sync) {
+            match partition.with_log(blocking, PartitionLog::start_topic_id_sync) {
                 Some(Ok(Some(path))) => written.push((partition, path)),
                 Some(Ok(None)) | None => {}
                 Some(Err(e)) => self.failures.log_failed(&partition, &e),
@@ -78,7 +78,7 @@ impl TopicIdSyncer {
             return;
         }
         for (partition, _) in written {
-            if let Some(Err(e)) = partition.with_log(PartitionLog::finish_topic_id_sync) {
+            if let Some(Err(e)) = partition.with_log(blocking, PartitionLog::finish_topic_id_sync) {
                 self.failures.log_failed(&partition, &e);
             }
         }

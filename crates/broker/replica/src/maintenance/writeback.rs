@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use klamm_io::{TaskKind, Tasks, time};
+use klamm_io::{Blocking, TaskKind, Tasks, time};
 use klamm_log::Writeback;
 
 use crate::context::BrokerContext;
@@ -74,7 +74,7 @@ impl WritebackPacer {
                 .context
                 .io
                 .disk_threads
-                .run(move || pacer.write_round(&written))
+                .run_blocking(move |blocking| pacer.write_round(blocking, &written))
                 .await
             {
                 Progress::Idle => directory.disk_guard().backlog().wait_for_dirty_log().await,
@@ -84,8 +84,8 @@ impl WritebackPacer {
         }
     }
 
-    /// Measures the backlog and writes back a part of it, starting with the dirtiest logs. Blocks on disk I/O.
-    fn write_round(&self, directory: &Directory) -> Progress {
+    /// Measures the backlog and writes back a part of it, starting with the dirtiest logs.
+    fn write_round(&self, blocking: Blocking, directory: &Directory) -> Progress {
         let dirty = self
             .context
             .work
@@ -105,6 +105,7 @@ impl WritebackPacer {
         let is_late = || self.context.io.clock.monotonic() >= deadline;
         let may_start = |started_bytes| started_bytes == 0 || (started_bytes < budget_bytes && !is_late());
         let written_bytes = self.write_back(
+            blocking,
             directory.disk_guard(),
             dirty.iter().map(|(_, partition)| &**partition),
             may_start,
@@ -121,6 +122,7 @@ impl WritebackPacer {
     /// Writes while `may_start` accepts the bytes so far, with at most [`IN_FLIGHT_BYTES_MAX`] in the disk's queue, and returns the amount.
     fn write_back<'a>(
         &self,
+        blocking: Blocking,
         disk: &DiskGuard,
         partitions: impl Iterator<Item = &'a Partition>,
         may_start: impl Fn(u64) -> bool,
@@ -132,7 +134,7 @@ impl WritebackPacer {
         loop {
             let may_start = may_start(started_bytes) && started_bytes - finished_bytes < IN_FLIGHT_BYTES_MAX;
             if may_start && let Some(partition) = waiting.pop_front() {
-                if let Some(writeback) = self.start_step(partition) {
+                if let Some(writeback) = self.start_step(blocking, partition) {
                     started_bytes += writeback.size_bytes();
                     if writeback.size_bytes() > u64::from(STEP_BYTES / 2) {
                         waiting.push_back(partition);
@@ -144,7 +146,8 @@ impl WritebackPacer {
                 if let Some(_files) = partition.disk_work.try_hold_files() {
                     // A finished step shows that the disk works, even while an fsync waits for the whole backlog.
                     let outcome = disk.health().track_sync(|| writeback.wait());
-                    self.failures.run_on_log(partition, |log| log.finish_writeback(outcome));
+                    self.failures
+                        .run_on_log(blocking, partition, |log| log.finish_writeback(outcome));
                 }
                 disk.backlog().record_written(writeback.size_bytes());
                 finished_bytes += writeback.size_bytes();
@@ -155,8 +158,8 @@ impl WritebackPacer {
         }
     }
 
-    fn start_step(&self, partition: &Partition) -> Option<Writeback> {
-        match partition.with_log(|log| Writeback::take(log, STEP_BYTES))? {
+    fn start_step(&self, blocking: Blocking, partition: &Partition) -> Option<Writeback> {
+        match partition.with_log(blocking, |log| Writeback::take(log, STEP_BYTES))? {
             Ok(writeback) => writeback.inspect(Writeback::start),
             // The kernel writes a range that was skipped for lack of a file descriptor.
             Err(error) => {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use klamm_io::{Clock, LogRateLimiter, TaskKind, Tasks, time};
+use klamm_io::{Blocking, Clock, LogRateLimiter, TaskKind, Tasks, time};
 use klamm_log::{LogError, PartitionLog, RemoteState, TruncationReason};
 
 use super::DirectoryMoves;
@@ -81,11 +81,11 @@ impl DirectoryMoves {
         let moves = self.clone();
         let advanced = moving.clone();
         self.context
-            .run_on_disk_of(&moving.copy, move || moves.advance(&advanced))
+            .run_on_disk_of(&moving.copy, move |blocking| moves.advance(blocking, &advanced))
             .await
     }
 
-    fn advance(&self, moving: &Arc<Move>) -> Step {
+    fn advance(&self, blocking: Blocking, moving: &Arc<Move>) -> Step {
         let is_running = self
             .move_table
             .of(&moving.replica)
@@ -110,16 +110,16 @@ impl DirectoryMoves {
         // Compaction is suspended during a move. Copy the cleaner offset to the future log: after a restart it reveals
         // whether the replica was compacted in the meantime, and after the swap the cleaner resumes from it.
         let cleaned_to = moving.replica.inspect(|log| log.status().cleaned_to).flatten();
-        moving.copy.with_log(|log| log.set_cleaned_to(cleaned_to));
-        match self.copy_chunk(moving) {
+        moving.copy.with_log(blocking, |log| log.set_cleaned_to(cleaned_to));
+        match self.copy_chunk(blocking, moving) {
             Ok(true) => Step::Continue,
-            Ok(false) => self.try_relocate(moving).unwrap_or(Step::TryLater),
+            Ok(false) => self.try_relocate(blocking, moving).unwrap_or(Step::TryLater),
             Err(StepFailed) => Step::TryLater,
         }
     }
 
     /// Copies one chunk, or truncates the future log where it diverges. Returns `false` if there was nothing to do.
-    fn copy_chunk(&self, Move { replica, copy, .. }: &Move) -> Result<bool, StepFailed> {
+    fn copy_chunk(&self, blocking: Blocking, Move { replica, copy, .. }: &Move) -> Result<bool, StepFailed> {
         let Some(at) = copy.fetch_position(self.context.node_id) else {
             return Ok(false);
         };
@@ -128,7 +128,7 @@ impl DirectoryMoves {
             last_fetched_epoch: at.last_epoch,
             ..ReadRequest::new(at.offset, CHUNK_BYTES, Isolation::Replica)
         };
-        let changed = match replica.read_blocking(request) {
+        let changed = match replica.read_blocking(blocking, request) {
             Ok(read) => {
                 if copy
                     .log_start_offset()
@@ -136,11 +136,11 @@ impl DirectoryMoves {
                 {
                     // The future log lacks the replica's first records, so restart it. This happens if a crash lowered the
                     // replica's log start offset because that offset was not checkpointed.
-                    let started = copy.follower_log(at).truncate_fully(read.log_start_offset);
+                    let started = copy.follower_log(at).truncate_fully(blocking, read.log_start_offset);
                     return started.map(|_| true).map_err(|error| self.handle_error(copy, &error));
                 }
                 let records = bytes_of(&read, replica);
-                if read.diverging.is_none() && !replica.contains_log_of(&request) {
+                if read.diverging.is_none() && !replica.contains_log_of(blocking, &request) {
                     // The replica was truncated after the lookup, so the region may now hold other records.
                     return Ok(true);
                 }
@@ -155,19 +155,21 @@ impl DirectoryMoves {
                     log_start: read.log_start_offset,
                     records: &records,
                 };
-                apply_fetched(copy, &fetched, &*self.context.io.clock)
+                apply_fetched(blocking, copy, &fetched, &*self.context.io.clock)
             }
             Err(PartitionError::OffsetOutOfRange { requested, end, .. }) if requested > end => copy
                 .follower_log(at)
-                .truncate(end, TruncationReason::LeaderEnd(end))
+                .truncate(blocking, end, TruncationReason::LeaderEnd(end))
                 .map(Some),
             Err(PartitionError::OffsetOutOfRange { start, .. }) => {
-                copy.follower_log(at).truncate_fully(start).map(Some)
+                copy.follower_log(at).truncate_fully(blocking, start).map(Some)
             }
             Err(PartitionError::OffsetMovedToTieredStorage { .. }) => {
-                let state = replica.read_log(RemoteState::at_first_segment).ok_or(StepFailed)?;
+                let state = replica
+                    .read_log(blocking, RemoteState::at_first_segment)
+                    .ok_or(StepFailed)?;
                 let state = state.map_err(|error| self.handle_error(replica, &error.into()))?;
-                copy.follower_log(at).restart_after_remote(&state).map(Some)
+                copy.follower_log(at).restart_after_remote(blocking, &state).map(Some)
             }
             Err(error) => return Err(self.handle_error(replica, &error)),
         };
@@ -176,20 +178,20 @@ impl DirectoryMoves {
             self.checkpointer.checkpoint_logs();
         }
         if copy.inspect(|log| log.status().needs_flush) == Some(true) {
-            self.flusher.flush_sealed(copy);
+            self.flusher.flush_sealed(blocking, copy);
         }
         Ok(changed.is_some())
     }
 
     /// Tries to replace the current log with the future log, which has just caught up.
-    fn try_relocate(&self, moving: &Move) -> Result<Step, StepFailed> {
+    fn try_relocate(&self, blocking: Blocking, moving: &Move) -> Result<Step, StepFailed> {
         let Move { replica, copy, .. } = moving;
         let directory = copy.directory_id();
         let registered = self.metadata.registered_directory(replica, self.context.node_id);
         let is_unknown = registered.is_some_and(|registered| registered != directory);
         if !moving.was_caught_up.swap(true, Ordering::Relaxed) {
             // Records that are durable in the old directory must be durable in the new one.
-            self.flusher.flush(copy);
+            self.flusher.flush(blocking, copy);
         }
         if is_unknown {
             // Report the destination directory again, because the controller may have applied an older assignment from a
@@ -211,9 +213,9 @@ impl DirectoryMoves {
         }
         if copy.owes_group_commit() {
             // Flush now, because the swap would otherwise sync the whole future log while appends wait.
-            self.flusher.flush(copy);
+            self.flusher.flush(blocking, copy);
         }
-        let was_replaced = replica.relocate_to(copy, &moving.replaced);
+        let was_replaced = replica.relocate_to(blocking, copy, &moving.replaced);
         // A failure of the source directory has skipped the replica during the attempt.
         let current = self.directories.get(replica.directory_id());
         let failed = current.filter(|current| current.id() != directory && !current.is_online());
@@ -282,17 +284,18 @@ impl DirectoryMoves {
 /// Applies fetched records to the future log. Returns whether checkpoints must be written, or `None` if it has caught
 /// up.
 fn apply_fetched(
+    blocking: Blocking,
     copy: &Partition,
     fetched: &FetchedRecords<'_>,
     clock: &dyn Clock,
 ) -> Result<Option<bool>, PartitionError> {
     let log = copy.follower_log(fetched.position);
-    match copy.append_fetched_blocking(fetched, clock)? {
+    match copy.append_fetched_blocking(blocking, fetched, clock)? {
         FollowerStep::Append => Ok((!fetched.records.is_empty()).then_some(false)),
-        FollowerStep::MarkGap => log.mark_gap().map(Some),
+        FollowerStep::MarkGap => log.mark_gap(blocking).map(Some),
         FollowerStep::Retry => Ok(Some(false)),
-        FollowerStep::Truncate(offset, reason) => log.truncate(offset, reason).map(Some),
-        FollowerStep::AppendAroundStart => log.append_around_start(fetched.records).map(Some),
+        FollowerStep::Truncate(offset, reason) => log.truncate(blocking, offset, reason).map(Some),
+        FollowerStep::AppendAroundStart => log.append_around_start(blocking, fetched.records).map(Some),
     }
 }
 

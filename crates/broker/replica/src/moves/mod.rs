@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use klamm_config::{NodeConfig, keys};
+use klamm_io::Blocking;
 use klamm_log::{DirKind, LogError, OpenState, PartitionLog, marked_dir_name};
 use klamm_types::{TopicPartition, Uuid};
 use parking_lot::Mutex;
@@ -144,8 +145,8 @@ impl DirectoryMoves {
     }
 
     /// Starts moving a replica to the log directory at `path`, which must be spelled as in DescribeLogDirs responses. Does
-    /// nothing if the replica is already in that directory or moving to it. Blocks on disk I/O.
-    pub fn move_replica(&self, name: &TopicPartition, path: &str) -> Result<(), MoveError> {
+    /// nothing if the replica is already in that directory or moving to it.
+    pub fn move_replica(&self, blocking: Blocking, name: &TopicPartition, path: &str) -> Result<(), MoveError> {
         if marked_dir_name(name, DirKind::Future, Uuid::ZERO).len() > FILE_NAME_LENGTH_MAX {
             return Err(MoveError::NameTooLong);
         }
@@ -171,7 +172,7 @@ impl DirectoryMoves {
                 return Ok(());
             }
             self.cancel_move(&moving);
-            let logs = moving.take_logs().into_iter();
+            let logs = moving.take_logs(blocking).into_iter();
             let current = replica.directory_id();
             let logs = logs.map(|log| (log, DeletionReason::MoveAbandoned { current }));
             self.deleter.delete_logs(logs.collect());
@@ -194,15 +195,15 @@ impl DirectoryMoves {
             self.strays
                 .rename_to_stray(directory, name, StrayReason::Duplicate { current });
         }
-        Ok(self.begin_move(replica, directory)?)
+        Ok(self.begin_move(blocking, replica, directory)?)
     }
 
     /// Creates a future log and starts filling it.
-    fn begin_move(&self, replica: Arc<Partition>, directory: &Directory) -> Result<(), LogError> {
+    fn begin_move(&self, blocking: Blocking, replica: Arc<Partition>, directory: &Directory) -> Result<(), LogError> {
         if replica.inspect(|log| log.status().has_dir) == Some(false) {
             // After a crash, the source directory of an interrupted move must exist.
-            replica.with_log(PartitionLog::create_dir).transpose()?;
-            self.flusher.flush(&replica);
+            replica.with_log(blocking, PartitionLog::create_dir).transpose()?;
+            self.flusher.flush(blocking, &replica);
         }
         let state = OpenState {
             topic_id: Some(replica.topic_id()),

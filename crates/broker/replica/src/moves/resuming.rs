@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use klamm_io::Blocking;
 use klamm_log::{LogEnd, LogError, OpenState, partition_metadata};
 use klamm_types::{TopicPartition, Uuid};
 
@@ -14,11 +15,11 @@ use crate::partition::Partition;
 
 impl DirectoryMoves {
     /// Resumes the moves that were in progress at shutdown. Call it once the metadata has caught up and the logs are
-    /// open. Blocks on disk I/O.
-    pub(crate) fn resume_moves(&self) {
+    /// open.
+    pub(crate) fn resume_moves(&self, blocking: Blocking) {
         for directory in self.directories.online() {
             for (name, path) in directory.take_futures() {
-                if let Err(error) = self.resume_move(directory, &name, &path) {
+                if let Err(error) = self.resume_move(blocking, directory, &name, &path) {
                     tracing::error!(dir = %path.display(), %error, "cannot resume the move of a replica between log directories");
                     self.failures.handle_directory_error(directory.id(), &error);
                 }
@@ -26,7 +27,13 @@ impl DirectoryMoves {
         }
     }
 
-    fn resume_move(&self, directory: &Arc<Directory>, name: &TopicPartition, path: &Path) -> Result<(), LogError> {
+    fn resume_move(
+        &self,
+        blocking: Blocking,
+        directory: &Arc<Directory>,
+        name: &TopicPartition,
+        path: &Path,
+    ) -> Result<(), LogError> {
         let topic_id = partition_metadata::read(&*self.context.io.disk, path).ok();
         let replica = match topic_id {
             Some(id) => self.table.identified(id, name.partition),
@@ -69,14 +76,14 @@ impl DirectoryMoves {
         };
         let copy = match self.open_copy(&replica, directory, path, state) {
             // A power loss erased the topic ID, and the remaining records may belong to another topic.
-            Err(LogError::InconsistentTopicId { .. }) => return self.restart_move(replica, directory, path),
+            Err(LogError::InconsistentTopicId { .. }) => return self.restart_move(blocking, replica, directory, path),
             copy => copy?,
         };
-        if has_more(&copy, &replica) {
+        if has_more(blocking, &copy, &replica) {
             drop(copy);
             return self.rename_future_to_stray(directory, name, path, StrayReason::IncompleteFuture);
         }
-        let cleaned_to = |partition: &Partition| partition.with_log(|log| log.cleaned_to()).flatten();
+        let cleaned_to = |partition: &Partition| partition.with_log(blocking, |log| log.cleaned_to()).flatten();
         let now = cleaned_to(&replica);
         let then = cleaned_to(&copy);
         if now != then && now > copy.log_end_offset() {
@@ -84,7 +91,7 @@ impl DirectoryMoves {
             // copied, the future log may still hold the deleted record. Tombstones can only have been removed from a range
             // that an earlier round had already cleaned.
             drop(copy);
-            return self.restart_move(replica, directory, path);
+            return self.restart_move(blocking, replica, directory, path);
         }
         tracing::info!(target: "kafka.log.LogManager", "Resuming the move of {name} to {}", path.display());
         self.enqueue_move(replica, copy);
@@ -148,7 +155,13 @@ impl DirectoryMoves {
     }
 
     /// Discards the future log and restarts the move.
-    fn restart_move(&self, replica: Arc<Partition>, directory: &Arc<Directory>, path: &Path) -> Result<(), LogError> {
+    fn restart_move(
+        &self,
+        blocking: Blocking,
+        replica: Arc<Partition>,
+        directory: &Arc<Directory>,
+        path: &Path,
+    ) -> Result<(), LogError> {
         let current = replica.directory_id();
         self.drop_future(
             directory,
@@ -158,7 +171,7 @@ impl DirectoryMoves {
         )?;
         // The old future log's checkpoint entries do not apply to the new one.
         self.checkpointer.checkpoint_logs();
-        self.begin_move(replica, directory)
+        self.begin_move(blocking, replica, directory)
     }
 
     /// Promotes a future log to the current log when the source log directory is gone. The future log must have caught up,
@@ -215,7 +228,7 @@ impl DirectoryMoves {
 
 /// Returns whether the replica was recreated empty after records were copied from it. A replica that only deleted all
 /// its records keeps its log end offset.
-fn has_more(copy: &Partition, replica: &Partition) -> bool {
-    let is_empty = |partition: &Partition| partition.with_log(|log| log.is_empty()) != Some(false);
+fn has_more(blocking: Blocking, copy: &Partition, replica: &Partition) -> bool {
+    let is_empty = |partition: &Partition| partition.with_log(blocking, |log| log.is_empty()) != Some(false);
     is_empty(replica) && !is_empty(copy) && replica.log_end_offset() < copy.log_end_offset()
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use klamm_config::SchemaValidation;
-use klamm_io::time;
+use klamm_io::{Blocking, time};
 use klamm_log::{AppendInfo, AppendOrigin, AppendSize, BatchValidator, LeaderAppend, PartitionLog, VerificationGuard};
 use klamm_records::validate::CheckedBatch;
 use klamm_types::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
@@ -203,27 +203,28 @@ impl Partition {
             expected_offset,
             ..
         } = batch;
-        Ok(PendingWrite::queue(self, Some(epoch), move |partition| {
+        Ok(PendingWrite::queue(self, Some(epoch), move |blocking, partition| {
             let batch = Submission {
                 bytes: &mut bytes,
                 checked: Some(Ok(checked)),
                 verification,
                 expected_offset,
             };
-            partition.append_blocking(batch, append, Some(epoch))
+            partition.append_blocking(blocking, batch, append, Some(epoch))
         }))
     }
 
-    /// Like [`Self::append`], but ignores the queue and blocks, so it is only for writer threads. Fails if `submitted_in` is a
+    /// Like [`Self::append`], but ignores the queue. Fails if `submitted_in` is a
     /// leader epoch since which another broker may have led.
     pub fn append_blocking(
         &self,
+        blocking: Blocking,
         mut batch: Submission<'_>,
         append: Append,
         submitted_in: Option<LeaderEpoch>,
     ) -> Result<AppendResult, PartitionError> {
         let checked = self.validate(&mut batch, append)?;
-        let turn = AppendTurn::wait(self, &AppendSize::from_iter([*checked.header()]));
+        let turn = AppendTurn::wait(blocking, self, &AppendSize::from_iter([*checked.header()]));
         turn.state.check_append(append)?;
         if let Some(epoch) = submitted_in {
             turn.state.check_led_since(epoch)?;

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use klamm_io::Blocking;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::{Partition, ReplicaState};
@@ -17,8 +18,8 @@ pub(crate) struct PartitionDiskWork {
 }
 
 impl PartitionDiskWork {
-    /// Prevents the log from being replaced during file operations. Blocks, so it is only for disk threads.
-    pub(crate) fn hold_files(&self) -> MutexGuard<'_, ()> {
+    /// Prevents the log from being replaced during file operations.
+    pub(crate) fn hold_files(&self, _: Blocking) -> MutexGuard<'_, ()> {
         self.files.lock()
     }
 

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_io::{Clock, Monotonic};
+use klamm_io::{Blocking, Clock, Monotonic};
 use klamm_log::{
     AppendSize, CompactionGaps, EpochEndOffset, LogConfig, LogSnapshot, LogStartReason, PartitionLog, TruncationReason,
 };
@@ -185,22 +185,23 @@ impl Partition {
             ..*fetched
         };
         let clock = clock.clone();
-        PendingWrite::queue(self, None, move |partition| {
+        PendingWrite::queue(self, None, move |blocking, partition| {
             let records = records.as_slice();
-            partition.append_fetched_blocking(&FetchedRecords { records, ..offsets }, &*clock)
+            partition.append_fetched_blocking(blocking, &FetchedRecords { records, ..offsets }, &*clock)
         })
     }
 
-    /// Like [`Self::append_fetched`], but ignores the queue and blocks, so it is only for disk threads and writer threads.
+    /// Like [`Self::append_fetched`], but ignores the queue.
     pub(crate) fn append_fetched_blocking(
         &self,
+        blocking: Blocking,
         fetched: &FetchedRecords<'_>,
         clock: &dyn Clock,
     ) -> Result<FollowerStep, PartitionError> {
         if fetched.records.is_empty() {
-            self.apply_offsets(self.wait_for_log(), fetched, clock)
+            self.apply_offsets(self.wait_for_log(blocking), fetched, clock)
         } else {
-            self.write_fetched(AppendTurn::wait(self, &fetched.size()), fetched, clock)
+            self.write_fetched(AppendTurn::wait(blocking, self, &fetched.size()), fetched, clock)
         }
     }
 
@@ -500,7 +501,7 @@ mod tests {
             };
             assert_eq!(
                 partition
-                    .append_fetched_blocking(&fetched, &SimClock::manual(Timestamp(0)))
+                    .append_fetched_blocking(Blocking::IN_TEST, &fetched, &SimClock::manual(Timestamp(0)))
                     .unwrap(),
                 FollowerStep::Append
             );
@@ -513,7 +514,7 @@ mod tests {
         let partition = empty_follower();
         let mut batch = BatchBuilder::new(BatchSpec::default());
         batch.push(Timestamp(0), None, None);
-        partition.with_log(|log| {
+        partition.with_log(Blocking::IN_TEST, |log| {
             log.append_as_follower(&batch.build(), EPOCH).unwrap();
             log.set_high_watermark(Offset(1));
         });
@@ -554,7 +555,10 @@ mod tests {
     fn a_truncated_log_is_queued_before_the_flusher_is_woken() {
         let truncate = |partition: &Partition| {
             let position = partition.fetch_position(LEADER).unwrap();
-            partition.follower_log(position).truncate_fully(Offset(5)).unwrap();
+            partition
+                .follower_log(position)
+                .truncate_fully(Blocking::IN_TEST, Offset(5))
+                .unwrap();
         };
         assert_eq!(checkpointed_after(truncate), 1);
     }
@@ -563,12 +567,19 @@ mod tests {
     fn a_delayed_truncation_does_not_change_a_log_that_has_advanced() {
         let partition = empty_follower();
         let position = partition.fetch_position(LEADER).unwrap();
-        partition.follower_log(position).truncate_fully(Offset(9)).unwrap();
+        partition
+            .follower_log(position)
+            .truncate_fully(Blocking::IN_TEST, Offset(9))
+            .unwrap();
         let log = partition.follower_log(position);
-        assert!(!log.truncate_fully(Offset(5)).unwrap());
+        assert!(!log.truncate_fully(Blocking::IN_TEST, Offset(5)).unwrap());
         assert!(
-            !log.truncate(Offset::ZERO, TruncationReason::LeaderEnd(Offset::ZERO))
-                .unwrap()
+            !log.truncate(
+                Blocking::IN_TEST,
+                Offset::ZERO,
+                TruncationReason::LeaderEnd(Offset::ZERO)
+            )
+            .unwrap()
         );
         assert_eq!(partition.fetch_position(LEADER).unwrap().offset, Offset(9));
     }

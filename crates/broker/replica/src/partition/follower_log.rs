@@ -1,5 +1,6 @@
 //! The changes of a follower's log other than appends: truncations, restarts and the mark of a compaction gap.
 
+use klamm_io::Blocking;
 use klamm_log::{CompactionGaps, PartitionLog, RemoteState, TruncationReason};
 use klamm_types::Offset;
 
@@ -23,8 +24,13 @@ enum Restart {
 
 impl FollowerLog<'_> {
     /// Truncates the log to `offset`.
-    pub(crate) fn truncate(&self, offset: Offset, reason: TruncationReason) -> Result<bool, PartitionError> {
-        self.change(Restart::No, |log, _| {
+    pub(crate) fn truncate(
+        &self,
+        blocking: Blocking,
+        offset: Offset,
+        reason: TruncationReason,
+    ) -> Result<bool, PartitionError> {
+        self.change(blocking, Restart::No, |log, _| {
             let high_watermark = log.high_watermark();
             let end = log.log_end_offset();
             if reason == TruncationReason::SuspectRange {
@@ -46,8 +52,8 @@ impl FollowerLog<'_> {
 
     /// Replaces the log's contents with `records`. Used when the log end offset falls inside the first fetched batch
     /// and the leader has deleted all records that this log holds.
-    pub(crate) fn append_around_start(&self, records: &[u8]) -> Result<bool, PartitionError> {
-        self.change(Restart::Yes, |log, offsets| {
+    pub(crate) fn append_around_start(&self, blocking: Blocking, records: &[u8]) -> Result<bool, PartitionError> {
+        self.change(blocking, Restart::Yes, |log, offsets| {
             log.append_across_log_start(records, self.position.leader_epoch)?;
             // Apply the high watermark from the same fetch response now, because a leader does not send an unchanged high
             // watermark again.
@@ -56,32 +62,39 @@ impl FollowerLog<'_> {
     }
 
     /// Truncates the log fully and restarts it at the leader's log start offset.
-    pub(crate) fn truncate_fully(&self, offset: Offset) -> Result<bool, PartitionError> {
+    pub(crate) fn truncate_fully(&self, blocking: Blocking, offset: Offset) -> Result<bool, PartitionError> {
         let reason = TruncationReason::LeaderStart(offset);
-        self.change(Restart::Yes, |log, _| log.truncate_fully_and_start_at(offset, reason))
+        self.change(blocking, Restart::Yes, |log, _| {
+            log.truncate_fully_and_start_at(offset, reason)
+        })
     }
 
     /// Restarts the log after the records that are in remote storage. Always returns `true`, because
     /// the checkpointed offsets belong to the old log.
-    pub(crate) fn restart_after_remote(&self, remote: &RemoteState) -> Result<bool, PartitionError> {
-        self.change(Restart::Yes, |log, _| remote.install(log))?;
+    pub(crate) fn restart_after_remote(
+        &self,
+        blocking: Blocking,
+        remote: &RemoteState,
+    ) -> Result<bool, PartitionError> {
+        self.change(blocking, Restart::Yes, |log, _| remote.install(log))?;
         Ok(true)
     }
 
     /// Marks the log as needing a reconciliation.
-    pub(crate) fn mark_gap(&self) -> Result<bool, PartitionError> {
-        self.change(Restart::No, |log, _| CompactionGaps::mark(log))
+    pub(crate) fn mark_gap(&self, blocking: Blocking) -> Result<bool, PartitionError> {
+        self.change(blocking, Restart::No, |log, _| CompactionGaps::mark(log))
     }
 
     /// Applies `change` and returns `true` if it lowered the recovery point or the log start offset. The lower offsets must
     /// be checkpointed before the next append, or crash recovery would treat new records below the old offsets as durable
-    /// or as deleted. Blocks, so it is only for disk threads.
+    /// or as deleted.
     fn change(
         &self,
+        blocking: Blocking,
         restart: Restart,
         change: impl FnOnce(&mut PartitionLog, LeaderOffsets) -> klamm_log::Result<()>,
     ) -> Result<bool, PartitionError> {
-        let mut state = self.partition.wait_for_log();
+        let mut state = self.partition.wait_for_log(blocking);
         let FetchPosition {
             leader_epoch,
             offset,

@@ -7,6 +7,7 @@
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
+use klamm_io::Blocking;
 use klamm_log::{CompactionGaps, LogConfig, LogSnapshot, LogView, PartitionLog};
 use klamm_types::Offset;
 use parking_lot::Condvar;
@@ -132,8 +133,8 @@ impl LogSlot {
         self.deferred.as_ref().is_some_and(|changes| changes.starts_epoch)
     }
 
-    /// Waits until the log is in its slot or offline. Blocks, so it is only for disk threads and writer threads.
-    pub(super) fn wait(state: &mut StateGuard<'_>, returned: &Condvar) {
+    /// Waits until the log is in its slot or offline.
+    pub(super) fn wait(_: Blocking, state: &mut StateGuard<'_>, returned: &Condvar) {
         while state.is_log_borrowed() {
             Self::wait_briefly(state, returned);
         }

@@ -87,8 +87,8 @@ impl MirrorLeader {
         }
         let leader = self.clone();
         let batches = batches.to_vec();
-        PendingWrite::queue(&self.partition, Some(self.epoch), move |partition| {
-            leader.write(AppendTurn::wait(partition, &size), end, &batches)
+        PendingWrite::queue(&self.partition, Some(self.epoch), move |blocking, partition| {
+            leader.write(AppendTurn::wait(blocking, partition, &size), end, &batches)
         })
     }
 
@@ -136,7 +136,7 @@ impl MirrorLeader {
     }
 
     /// Reads the first batch that ends at or after `offset`, committed or not. Returns no bytes if the offset is not on the
-    /// local disk. Blocks, so it is only for disk threads.
+    /// local disk. Blocks on disk I/O.
     pub fn read_batch(&self, offset: Offset) -> Result<Vec<u8>, PartitionError> {
         let directory = self.lock()?.log()?.dir().to_owned();
         match self.partition.read(ReadRequest::new(offset, 1, Isolation::Replica)) {

@@ -34,7 +34,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use klamm_config::SchemaValidation;
-use klamm_io::Monotonic;
+use klamm_io::{Blocking, Monotonic};
 use klamm_log::{CleanedSegment, CompactionGaps, LogError, LogSnapshot, PartitionLog};
 use klamm_metadata::PartitionRegistration;
 use klamm_mirror::TopicState;
@@ -254,8 +254,8 @@ impl Partition {
         drop(state);
         self.waiting.wake(Events::of(&[Event::Role, Event::HighWatermark]));
         if dismisses_gaps {
-            WriteQueue::push_detached(self, |partition| {
-                partition.with_log(CompactionGaps::remove_dismissed_mark);
+            WriteQueue::push_detached(self, |blocking, partition| {
+                partition.with_log(blocking, CompactionGaps::remove_dismissed_mark);
             });
         }
         has_new_leader_epoch || has_suspension_changed
@@ -320,35 +320,34 @@ impl Partition {
         }
     }
 
-    /// Locks the state once no job has the log. Blocks, so it is only for disk threads and writer threads.
-    fn wait_for_log(&self) -> StateGuard<'_> {
+    /// Locks the state once no job has the log.
+    fn wait_for_log(&self, blocking: Blocking) -> StateGuard<'_> {
         let mut state = self.state.lock();
-        LogSlot::wait(&mut state, &self.log_returned);
+        LogSlot::wait(blocking, &mut state, &self.log_returned);
         state
     }
 
     /// Runs `work` on the log regardless of the role, while reads continue. Returns `None` if the log is offline. Use this
-    /// only for maintenance. Blocks, so it is only for disk threads.
-    pub(crate) fn with_log<T>(&self, work: impl FnOnce(&mut PartitionLog) -> T) -> Option<T> {
-        BorrowedLog::take(self, self.wait_for_log(), Access::Extend).map(|mut log| work(&mut log))
+    /// only for maintenance.
+    pub(crate) fn with_log<T>(&self, blocking: Blocking, work: impl FnOnce(&mut PartitionLog) -> T) -> Option<T> {
+        BorrowedLog::take(self, self.wait_for_log(blocking), Access::Extend).map(|mut log| work(&mut log))
     }
 
     /// Like [`Self::with_log`], for work that replaces the indexes of sealed segments.
-    pub(crate) fn rewrite_indexes<T>(&self, work: impl FnOnce(&mut PartitionLog) -> T) -> Option<T> {
-        BorrowedLog::take(self, self.wait_for_log(), Access::Swap).map(|mut log| work(&mut log))
+    pub(crate) fn rewrite_indexes<T>(
+        &self,
+        blocking: Blocking,
+        work: impl FnOnce(&mut PartitionLog) -> T,
+    ) -> Option<T> {
+        BorrowedLog::take(self, self.wait_for_log(blocking), Access::Swap).map(|mut log| work(&mut log))
     }
 
     /// Like [`Self::with_log`], for work that only reads the log's files. It does not make the checkpoints stale.
-    pub(crate) fn read_log<T>(&self, read: impl FnOnce(&PartitionLog) -> T) -> Option<T> {
-        let log = BorrowedLog::take(self, self.wait_for_log(), Access::Extend)?;
+    pub(crate) fn read_log<T>(&self, blocking: Blocking, read: impl FnOnce(&PartitionLog) -> T) -> Option<T> {
+        let log = BorrowedLog::take(self, self.wait_for_log(blocking), Access::Extend)?;
         let result = read(&log);
         log.give_back_unchanged();
         Some(result)
-    }
-
-    /// Like [`Self::with_log`], for `inspect` that makes no system call. It does not make the checkpoints stale.
-    pub(crate) fn inspect_log<T>(&self, inspect: impl FnOnce(&PartitionLog) -> T) -> Option<T> {
-        self.wait_for_log().slot.log().map(inspect)
     }
 
     /// Inspects the log as of its last completed change, without waiting. `inspect` must make no system call.
@@ -379,13 +378,13 @@ impl Partition {
     }
 
     /// Swaps a cleaned or repaired segment into the log. Returns `false` if that part of the log has changed or the log
-    /// is gone. Blocks, so it is only for disk threads.
-    pub(crate) fn replace_segments(&self, segment: CleanedSegment) -> Result<bool, LogError> {
-        let _files = self.disk_work.hold_files();
+    /// is gone.
+    pub(crate) fn replace_segments(&self, blocking: Blocking, segment: CleanedSegment) -> Result<bool, LogError> {
+        let _files = self.disk_work.hold_files(blocking);
         // Readers need these until the snapshot has the new segment.
         let old_files = segment.open_replaced_files();
         let access = old_files.as_ref().map_or(Access::Truncate, |_| Access::Swap);
-        if let Some(mut log) = BorrowedLog::take(self, self.wait_for_log(), access) {
+        if let Some(mut log) = BorrowedLog::take(self, self.wait_for_log(blocking), access) {
             return log.replace_segments(segment);
         }
         if let Err(error) = segment.discard() {
@@ -411,9 +410,9 @@ impl Partition {
         self.disk_work.queue(self, &state);
     }
 
-    /// Takes an error that the replica manager may not have seen yet. Blocks, so it is only for disk threads.
-    pub(crate) fn take_error(&self) -> Option<LogError> {
-        let mut state = self.wait_for_log();
+    /// Takes an error that the replica manager may not have seen yet.
+    pub(crate) fn take_error(&self, blocking: Blocking) -> Option<LogError> {
+        let mut state = self.wait_for_log(blocking);
         let failure = state.slot.log().and_then(|log| log.health().failure_error());
         failure.or_else(|| state.reported.take().map(|error| *error))
     }
@@ -494,10 +493,10 @@ impl Partition {
         PendingWrite::in_memory(self, |partition, state| Ok(partition.remove_log(state).1))
     }
 
-    /// Like [`Self::resign`]. Blocks, so it is only for disk threads.
-    pub(crate) fn resign_blocking(&self) -> Option<Box<PartitionLog>> {
+    /// Like [`Self::resign`].
+    pub(crate) fn resign_blocking(&self, blocking: Blocking) -> Option<Box<PartitionLog>> {
         self.end_role();
-        self.remove_log(self.wait_for_log()).1
+        self.remove_log(self.wait_for_log(blocking)).1
     }
 
     fn end_role(&self) {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use klamm_io::Blocking;
 use klamm_log::{AbortedTxn, EpochEndOffset, FetchIsolation, FileRegion, LogSnapshot, ReadInfo, ReadStart};
 use klamm_types::{LeaderEpoch, NodeId, Offset, Uuid};
 
@@ -157,29 +158,28 @@ impl Partition {
     ///
     /// Waits for no write, and continues during a segment swap. A follower that is truncating its log returns an error.
     pub fn read(&self, request: ReadRequest) -> Result<Read, PartitionError> {
-        self.read_snapshot(request, false)
+        self.read_snapshot(request, None)
     }
 
-    /// Like [`Self::read`], but waits until segments have been replaced or truncated. Blocks, so it is only for disk threads.
-    pub fn read_blocking(&self, request: ReadRequest) -> Result<Read, PartitionError> {
-        self.read_snapshot(request, true)
+    /// Like [`Self::read`], but waits for a truncation or for the start of the leader epoch instead of failing.
+    pub fn read_blocking(&self, blocking: Blocking, request: ReadRequest) -> Result<Read, PartitionError> {
+        self.read_snapshot(request, Some(blocking))
     }
 
-    /// Locks the state once the snapshot describes the log's files and its leader epoch. Blocks.
-    pub(super) fn wait_for_valid_snapshot(&self) -> StateGuard<'_> {
+    /// Locks the state once the snapshot describes the log's files and its leader epoch.
+    pub(super) fn wait_for_valid_snapshot(&self, blocking: Blocking) -> StateGuard<'_> {
         let mut state = self.state.lock();
-        if state.slot.is_rewriting() || state.slot.awaits_epoch_start() {
-            LogSlot::wait(&mut state, &self.log_returned);
+        if state.slot.is_truncating() || state.slot.awaits_epoch_start() {
+            LogSlot::wait(blocking, &mut state, &self.log_returned);
         }
         state
     }
 
-    fn read_snapshot(&self, mut request: ReadRequest, may_block: bool) -> Result<Read, PartitionError> {
+    fn read_snapshot(&self, mut request: ReadRequest, blocking: Option<Blocking>) -> Result<Read, PartitionError> {
         loop {
-            let state = if may_block {
-                self.wait_for_valid_snapshot()
-            } else {
-                self.state.lock()
+            let state = match blocking {
+                Some(blocking) => self.wait_for_valid_snapshot(blocking),
+                None => self.state.lock(),
             };
             let state = state.require_role(request.from, request.leader_epoch)?;
             if let Role::Follower(follower) = &state.role
@@ -202,10 +202,13 @@ impl Partition {
             } else if request.offset >= state.visible_end(request.isolation)? {
                 return Ok(read.with_records(ReadInfo::default(), request.isolation));
             } else {
-                match self.read_local(state, read, &request) {
-                    // A rewrite has started, for which the next attempt waits.
-                    Err(PartitionError::NotLeader) if may_block => ReadStep::Retry,
-                    step => step?,
+                match (self.read_local(state, read, &request), blocking) {
+                    // A rewrite has renamed a file, so read again after it.
+                    (Err(PartitionError::NotLeader), Some(blocking)) => {
+                        drop(self.wait_for_log(blocking));
+                        ReadStep::Retry
+                    }
+                    (step, _) => step?,
                 }
             };
             match step {
@@ -302,8 +305,8 @@ impl Partition {
     }
 
     /// Returns whether this log contains everything in the reader's log. Blocks during a truncation.
-    pub(crate) fn contains_log_of(&self, request: &ReadRequest) -> bool {
-        let state = self.wait_for_valid_snapshot();
+    pub(crate) fn contains_log_of(&self, blocking: Blocking, request: &ReadRequest) -> bool {
+        let state = self.wait_for_valid_snapshot(blocking);
         let log = state.log.as_ref();
         log.is_some_and(|log| matches!(diverging(log, request), Ok(None)))
     }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use klamm_io::Blocking;
 use klamm_log::{FetchIsolation, PartitionLog};
 use klamm_types::LeaderEpoch;
 use parking_lot::Mutex;
@@ -29,16 +30,18 @@ impl Partition {
     }
 
     /// Replaces this replica's log with the log of `copy` if both logs have the same records. Returns whether the log was
-    /// replaced. The old log is stored in `replaced`, for deletion, before either replica can be removed. Call this
-    /// only on a disk thread, because it renames a directory.
+    /// replaced. The old log is stored in `replaced`, for deletion, before either replica can be removed.
     pub(crate) fn relocate_to(
         &self,
+        blocking: Blocking,
         copy: &Self,
         replaced: &Mutex<Option<Box<PartitionLog>>>,
     ) -> Result<bool, PartitionError> {
-        let _files = (self.disk_work.hold_files(), copy.disk_work.hold_files());
-        let mut old = BorrowedLog::take(self, self.wait_for_log(), Access::Relocate).ok_or(PartitionError::Offline)?;
-        let mut new = BorrowedLog::take(copy, copy.wait_for_log(), Access::Truncate).ok_or(PartitionError::Offline)?;
+        let _files = (self.disk_work.hold_files(blocking), copy.disk_work.hold_files(blocking));
+        let mut old =
+            BorrowedLog::take(self, self.wait_for_log(blocking), Access::Relocate).ok_or(PartitionError::Offline)?;
+        let mut new =
+            BorrowedLog::take(copy, copy.wait_for_log(blocking), Access::Truncate).ok_or(PartitionError::Offline)?;
         if old.health().is_failed() {
             return Err(PartitionError::Offline);
         }

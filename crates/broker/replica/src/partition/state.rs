@@ -4,7 +4,7 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use klamm_io::Monotonic;
+use klamm_io::{MemoryOnlySection, Monotonic};
 use klamm_log::{BatchValidator, LogError, LogSnapshot, PartitionLog};
 use klamm_metadata::PartitionRegistration;
 use klamm_types::{LeaderEpoch, NodeId, Offset, PartitionEpoch, TopicPartition};
@@ -54,6 +54,7 @@ pub(super) struct StateLock {
 pub(super) struct StateGuard<'a> {
     state: MutexGuard<'a, ReplicaState>,
     may_have_changed: bool,
+    _section: MemoryOnlySection,
 }
 
 impl ReplicaState {
@@ -224,6 +225,7 @@ impl StateLock {
         StateGuard {
             state: self.state.lock(),
             may_have_changed: false,
+            _section: MemoryOnlySection::enter(),
         }
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_io::time;
+use klamm_io::{Blocking, time};
 use klamm_log::{
     EpochEntry, ListedOffset, LocalTransactions, LogError, LogSnapshot, LogStartReason, LogView, RemoteState,
     SnapshotReplay,
@@ -76,30 +76,40 @@ impl TieredReplica {
         changes.submit(&mut self.0.state.lock());
     }
 
-    /// Adds the epochs of the remote part, after the leader epoch checkpoint was lost. Blocks on disk I/O.
-    pub fn restore_epochs(&self, view: &ReplicaView, earlier: &[EpochEntry]) -> Result<(), PartitionError> {
-        let restored = self.0.with_log(|log| view.log.restore_epochs(log, earlier));
+    /// Adds the epochs of the remote part, after the leader epoch checkpoint was lost.
+    pub fn restore_epochs(
+        &self,
+        blocking: Blocking,
+        view: &ReplicaView,
+        earlier: &[EpochEntry],
+    ) -> Result<(), PartitionError> {
+        let restored = self.0.with_log(blocking, |log| view.log.restore_epochs(log, earlier));
         Ok(restored.ok_or(PartitionError::Offline)??)
     }
 
-    /// Replaces a derived producer state with `replay`, or keeps it permanently for `None`. Blocks on disk I/O.
-    pub fn restore_producers(&self, replay: Option<SnapshotReplay>) -> Result<(), PartitionError> {
+    /// Replaces a derived producer state with `replay`, or keeps it permanently for `None`.
+    pub fn restore_producers(&self, blocking: Blocking, replay: Option<SnapshotReplay>) -> Result<(), PartitionError> {
         let restored = match replay {
             Some(mut replay) => {
                 replay.add_sealed_segments()?;
-                self.0.rewrite_indexes(|log| replay.install(log))
+                self.0.rewrite_indexes(blocking, |log| replay.install(log))
             }
-            None => self.0.with_log(SnapshotReplay::abandon),
+            None => self.0.with_log(blocking, SnapshotReplay::abandon),
         };
         self.wake_consumers();
         Ok(restored.ok_or(PartitionError::Offline)??)
     }
 
-    /// Advances the log start offset if the replica still leads in the epoch of `view`. Blocks, so it is only for disk threads.
-    pub fn advance_log_start(&self, view: &ReplicaView, offset: Offset) -> Result<(), PartitionError> {
+    /// Advances the log start offset if the replica still leads in the epoch of `view`.
+    pub fn advance_log_start(
+        &self,
+        blocking: Blocking,
+        view: &ReplicaView,
+        offset: Offset,
+    ) -> Result<(), PartitionError> {
         let mut state = self
             .0
-            .wait_for_log()
+            .wait_for_log(blocking)
             .require_role(ReadFrom::Leader, view.leader_epoch)?;
         let reason = LogStartReason::RemoteRetention;
         state.change_idle_log(|log| log.increment_log_start_offset(offset.min(log.high_watermark()), reason))??;
@@ -108,11 +118,11 @@ impl TieredReplica {
         Ok(())
     }
 
-    /// Makes a leader that has never had a record continue a log that was restored to remote storage. Blocks on disk I/O.
-    pub fn adopt(&self, view: &ReplicaView, restored: &RemoteState) -> Result<(), PartitionError> {
+    /// Makes a leader that has never had a record continue a log that was restored to remote storage.
+    pub fn adopt(&self, blocking: Blocking, view: &ReplicaView, restored: &RemoteState) -> Result<(), PartitionError> {
         let state = self
             .0
-            .wait_for_log()
+            .wait_for_log(blocking)
             .require_role(ReadFrom::Leader, view.leader_epoch)?;
         let mut log = BorrowedLog::take(&self.0, state, Access::Truncate).ok_or(PartitionError::Offline)?;
         if log.log_end_offset() == Offset::ZERO {
@@ -125,8 +135,8 @@ impl TieredReplica {
     }
 
     /// Returns the aborted transactions of the local segments. May read the active segment's transaction index.
-    pub fn local_transactions(&self) -> Result<LocalTransactions, PartitionError> {
-        let log = self.0.wait_for_valid_snapshot().log()?.clone();
+    pub fn local_transactions(&self, blocking: Blocking) -> Result<LocalTransactions, PartitionError> {
+        let log = self.0.wait_for_valid_snapshot(blocking).log()?.clone();
         Ok(LocalTransactions::of(&log)?)
     }
 

@@ -10,6 +10,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use std::thread;
 
+use klamm_io::Blocking;
 use klamm_log::AppendSize;
 use klamm_types::LeaderEpoch;
 use parking_lot::MutexGuard;
@@ -47,7 +48,7 @@ struct QueuedJobs(VecDeque<Box<dyn Job>>);
 
 trait Job: Send {
     fn is_abandoned(&self) -> bool;
-    fn run(self: Box<Self>, partition: &Partition);
+    fn run(self: Box<Self>, blocking: Blocking, partition: &Partition);
 }
 
 struct QueuedJob<F, T> {
@@ -123,7 +124,7 @@ impl<T: Send + 'static> PendingWrite<T> {
     pub(super) fn queue(
         partition: &Arc<Partition>,
         leader_epoch: Option<LeaderEpoch>,
-        work: impl FnOnce(&Partition) -> Result<T, PartitionError> + Send + 'static,
+        work: impl FnOnce(Blocking, &Partition) -> Result<T, PartitionError> + Send + 'static,
     ) -> Self {
         let (sender, result) = oneshot::channel();
         let job = QueuedJob {
@@ -150,8 +151,8 @@ impl<T: Send + 'static> PendingWrite<T> {
         }
         let leader_epoch = state.role.is_leader().then(|| state.role.epoch());
         drop(state);
-        Self::queue(partition, leader_epoch, |partition| {
-            work(partition, partition.wait_for_log())
+        Self::queue(partition, leader_epoch, |blocking, partition| {
+            work(partition, partition.wait_for_log(blocking))
         })
     }
 }
@@ -166,9 +167,9 @@ impl WriteQueue {
     }
 
     /// Queues `work` for which no caller waits.
-    pub(super) fn push_detached(partition: &Arc<Partition>, work: impl FnOnce(&Partition) + Send + 'static) {
-        let work = |partition: &Partition| {
-            work(partition);
+    pub(super) fn push_detached(partition: &Arc<Partition>, work: impl FnOnce(Blocking, &Partition) + Send + 'static) {
+        let work = |blocking, partition: &Partition| {
+            work(blocking, partition);
             Ok(())
         };
         Self::push(partition, Box::new(QueuedJob { work, result: None }));
@@ -193,17 +194,17 @@ impl WriteQueue {
 
     fn schedule(partition: Arc<Partition>) {
         let disk = Arc::clone(&partition.disk());
-        disk.writers().spawn(Box::new(move || {
-            let is_empty = !(0..JOBS_PER_TURN_MAX).all(|_| Self::run_next(&partition));
+        disk.writers().spawn(move |blocking| {
+            let is_empty = !(0..JOBS_PER_TURN_MAX).all(|_| Self::run_next(blocking, &partition));
             partition.waiting.wake(Event::QueuedWrites);
             if !is_empty {
                 Self::schedule(partition);
             }
-        }));
+        });
     }
 
     /// Runs the oldest job. Returns `false`, and lets writes run on their own threads again, if there is none.
-    fn run_next(partition: &Partition) -> bool {
+    fn run_next(blocking: Blocking, partition: &Partition) -> bool {
         let mut state = partition.state.lock();
         let jobs = state.writes.0.as_mut().expect("only one writer thread may run a queue");
         let job = jobs.0.pop_front();
@@ -212,7 +213,7 @@ impl WriteQueue {
         }
         state.skip_tracking();
         drop(state);
-        job.map(|job| job.run(partition)).is_some()
+        job.map(|job| job.run(blocking, partition)).is_some()
     }
 }
 
@@ -224,19 +225,19 @@ impl fmt::Debug for WriteQueue {
 
 impl<F, T> Job for QueuedJob<F, T>
 where
-    F: FnOnce(&Partition) -> Result<T, PartitionError> + Send,
+    F: FnOnce(Blocking, &Partition) -> Result<T, PartitionError> + Send,
     T: Send,
 {
     fn is_abandoned(&self) -> bool {
         self.result.as_ref().is_some_and(oneshot::Sender::is_closed)
     }
 
-    fn run(self: Box<Self>, partition: &Partition) {
+    fn run(self: Box<Self>, blocking: Blocking, partition: &Partition) {
         if self.is_abandoned() {
             return;
         }
         let Self { work, result } = *self;
-        let outcome = catch_unwind(AssertUnwindSafe(|| work(partition)));
+        let outcome = catch_unwind(AssertUnwindSafe(|| work(blocking, partition)));
         if let Some(result) = result {
             // Ignore a send error, which means that the caller has stopped waiting.
             let _ = result.send(outcome);
@@ -256,14 +257,14 @@ impl<'a> AppendTurn<'a> {
         })
     }
 
-    /// Waits for the turn. Blocks, so it is only for disk threads and writer threads.
-    pub(super) fn wait(partition: &'a Partition, size: &AppendSize) -> Self {
-        let mut state = partition.wait_for_log();
+    /// Waits for the turn.
+    pub(super) fn wait(blocking: Blocking, partition: &'a Partition, size: &AppendSize) -> Self {
+        let mut state = partition.wait_for_log(blocking);
         let mut files = None;
         if !fits(&state, size) {
             drop(state);
-            files = Some(partition.disk_work.hold_files());
-            state = partition.wait_for_log();
+            files = Some(partition.disk_work.hold_files(blocking));
+            state = partition.wait_for_log(blocking);
         }
         Self {
             partition,

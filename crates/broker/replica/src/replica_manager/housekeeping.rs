@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use klamm_config::{NodeConfig, keys};
 use klamm_io::TaskKind;
-use klamm_log::TailCache;
 
 use crate::maintenance::{
     Checkpointer, Cleaner, DiskSpaceMonitor, Flusher, LogDeleter, MEMORY_CHECK_INTERVAL, Retention, Schedule,
@@ -44,7 +43,9 @@ impl Maintenance {
         let schedule = after_loading(config.duration(keys::LOG_RETENTION_CHECK_INTERVAL_MS));
         scheduler.spawn(LogRetention, schedule, retention, Retention::delete_expired_segments);
         let schedule = delayed(REMOVAL_INTERVAL).skipping_hung_disks();
-        scheduler.spawn(LogRetention, schedule, deleter, LogDeleter::remove_expired_dirs);
+        scheduler.spawn(LogRetention, schedule, deleter, |deleter, _| {
+            deleter.remove_expired_dirs()
+        });
         let schedule = every(REMOVAL_INTERVAL).skipping_hung_disks();
         scheduler.spawn(LogRetention, schedule, retention, Retention::remove_due_files);
         let schedule = every(FREE_SPACE_CHECK_INTERVAL).skipping_hung_disks();
@@ -60,19 +61,13 @@ impl Maintenance {
         scheduler.spawn(LogFlush, schedule, &self.flusher, Flusher::flush_due);
         let schedule =
             every(config.duration(keys::REPLICA_HIGH_WATERMARK_CHECKPOINT_INTERVAL_MS)).skipping_hung_disks();
-        scheduler.spawn(
-            Checkpoints,
-            schedule,
-            checkpointer,
-            Checkpointer::checkpoint_changed_high_watermarks,
-        );
+        scheduler.spawn(Checkpoints, schedule, checkpointer, |checkpointer, _| {
+            checkpointer.checkpoint_changed_high_watermarks()
+        });
         let schedule = after_loading(config.duration(keys::LOG_FLUSH_OFFSET_CHECKPOINT_INTERVAL_MS));
-        scheduler.spawn(
-            Checkpoints,
-            schedule,
-            checkpointer,
-            Checkpointer::checkpoint_changed_logs,
-        );
+        scheduler.spawn(Checkpoints, schedule, checkpointer, |checkpointer, _| {
+            checkpointer.checkpoint_changed_logs()
+        });
         let schedule = every(config.duration(keys::PRODUCER_ID_EXPIRATION_CHECK_INTERVAL_MS)).skipping_hung_disks();
         scheduler.spawn(LogRetention, schedule, retention, Retention::expire_producers);
         if scheduler.context.io.memory_limit.is_some() {
@@ -81,7 +76,7 @@ impl Maintenance {
         }
         let schedule = every(TAIL_CACHE_INTERVAL);
         let tail_cache = scheduler.context.tail_cache();
-        scheduler.spawn(LogRetention, schedule, tail_cache, TailCache::release_unused);
+        scheduler.spawn(LogRetention, schedule, tail_cache, |cache, _| cache.release_unused());
     }
 }
 

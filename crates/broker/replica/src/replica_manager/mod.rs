@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use klamm_client::ClientSecurity;
 use klamm_config::NodeConfig;
-use klamm_io::{Io, NetworkThreads, Tasks, watch};
+use klamm_io::{Blocking, Io, NetworkThreads, Tasks, watch};
 use klamm_log::{FileRegion, LogError};
 use klamm_protocol::UnknownTaggedFields;
 use klamm_types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionId, TopicName, TopicPartition, Uuid};
@@ -192,11 +192,11 @@ impl ReplicaManager {
         notes
     }
 
-    /// Describes the states that put records at risk, in clauses whose subject is this broker. Blocks on disk I/O.
-    pub fn storage_problems(&self) -> Vec<String> {
+    /// Describes the states that put records at risk, in clauses whose subject is this broker.
+    pub fn storage_problems(&self, blocking: Blocking) -> Vec<String> {
         let scrubber = &self.maintenance.scrubber;
         let mut problems = Vec::from_iter(scrubber.gap_copier.describe());
-        problems.extend(scrubber.describe_unrestorable());
+        problems.extend(scrubber.describe_unrestorable(blocking));
         problems.extend(self.fetchers.set_aside.describe_blocked());
         problems
     }
@@ -259,12 +259,17 @@ impl ReplicaManager {
         self.failures.fail_directory(id, reason);
     }
 
-    /// Loads the records of a fetch from disk and verifies them. Blocks on disk I/O.
+    /// Loads the records of a fetch from disk and verifies them.
     ///
     /// # Errors
     /// Fails if the records are corrupt. The reader can retry after the repair.
-    pub fn check_region(&self, partition: &Partition, region: &FileRegion) -> Result<(), PartitionError> {
-        self.maintenance.scrubber.check_region(partition, region)
+    pub fn check_region(
+        &self,
+        blocking: Blocking,
+        partition: &Partition,
+        region: &FileRegion,
+    ) -> Result<(), PartitionError> {
+        self.maintenance.scrubber.check_region(blocking, partition, region)
     }
 
     /// Checkpoints the log start offsets. Blocks on disk I/O.
@@ -397,14 +402,14 @@ impl ReplicaManager {
         let stray_collector = self.maintenance.stray_collector.clone();
         let set_aside = self.fetchers.set_aside.clone();
         let elections = self.elections.clone();
-        let finish = move || {
+        let finish = move |blocking| {
             elections.create_files();
             incomplete_logs.end_verification();
-            moves.resume_moves();
+            moves.resume_moves(blocking);
             stray_collector.measure();
             set_aside.refresh();
         };
-        disk_threads.run(finish).await;
+        disk_threads.run_blocking(finish).await;
     }
 
     /// Waits until the metadata reflects this broker's reports that replicas are lost (assigned to the directory LOST) or

@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_io::{Disk, Monotonic, OpenMode, TaskKind, is_out_of_space};
+use klamm_io::{Blocking, Disk, Monotonic, OpenMode, TaskKind, is_out_of_space};
 use klamm_log::{DiscardedSegment, LogError, LogSnapshot, TailPart, TruncationReason};
 use klamm_types::{LeaderEpoch, Offset, TopicPartition, Uuid};
 use parking_lot::Mutex;
@@ -74,13 +74,14 @@ impl SetAsideRecords {
 
     pub(crate) fn start(self: &Arc<Self>, scheduler: &Scheduler) {
         let schedule = Schedule::every(REFRESH_INTERVAL).skipping_hung_disks();
-        scheduler.spawn(TaskKind::LogRetention, schedule, self, Self::refresh);
+        scheduler.spawn(TaskKind::LogRetention, schedule, self, |records, _| records.refresh());
     }
 
     /// Truncates a follower that has fetched at `position`, after copying the records that may have been committed. Returns
     /// whether the checkpoints must be written. Fails with `DiskFull` while records that an election may have lost do not fit.
     pub(crate) fn truncate(
         &self,
+        blocking: Blocking,
         partition: &Partition,
         position: FetchPosition,
         offset: Offset,
@@ -89,10 +90,10 @@ impl SetAsideRecords {
         let name = partition.name();
         if self.files.bytes_max() > 0
             && let Some(kind) = self.classify(partition, position, offset, reason)?
-            && !self.copy_tail(partition, offset, kind)?
+            && !self.copy_tail(blocking, partition, offset, kind)?
         {
             if kind == SetAsideKind::Committed || self.has_unproven_election_after(partition, offset) {
-                self.report_blocked(partition, offset, kind)?;
+                self.report_blocked(blocking, partition, offset, kind)?;
                 return Err(PartitionError::DiskFull);
             }
             tracing::warn!(
@@ -101,7 +102,7 @@ impl SetAsideRecords {
             );
         }
         self.blocked.lock().remove(name);
-        partition.follower_log(position).truncate(offset, reason)
+        partition.follower_log(position).truncate(blocking, offset, reason)
     }
 
     /// Returns whether a follower has missed an unclean election, so that any of its records may be the only copy. Does not block.
@@ -112,16 +113,17 @@ impl SetAsideRecords {
     /// Copies the whole log of such a follower. Fails with `DiskFull` while it does not fit.
     pub(crate) fn copy_uncompared_log(
         &self,
+        blocking: Blocking,
         partition: &Partition,
         position: FetchPosition,
     ) -> Result<(), PartitionError> {
         let start = partition
             .inspect(LogSnapshot::log_start_offset)
             .ok_or(PartitionError::Offline)?;
-        if !self.copy_tail(partition, start, SetAsideKind::Unconfirmed)? {
+        if !self.copy_tail(blocking, partition, start, SetAsideKind::Unconfirmed)? {
             // The remedy is a restart, after which the metadata may no longer show the election.
             self.elections.write();
-            self.report_blocked(partition, start, SetAsideKind::Unconfirmed)?;
+            self.report_blocked(blocking, partition, start, SetAsideKind::Unconfirmed)?;
             return Err(PartitionError::DiskFull);
         }
         self.elections.clear_uncompared(partition, position);
@@ -129,10 +131,16 @@ impl SetAsideRecords {
         Ok(())
     }
 
-    fn report_blocked(&self, partition: &Partition, offset: Offset, kind: SetAsideKind) -> Result<(), PartitionError> {
+    fn report_blocked(
+        &self,
+        blocking: Blocking,
+        partition: &Partition,
+        offset: Offset,
+        kind: SetAsideKind,
+    ) -> Result<(), PartitionError> {
         let name = partition.name();
         let dir = self.log_dir_of(partition).ok_or(PartitionError::Offline)?;
-        let plan = plan_files(partition, dir, offset, kind)?;
+        let plan = plan_files(blocking, partition, dir, offset, kind)?;
         let bytes: u64 = plan.iter().map(|file| file.bytes).sum();
         let stored = self.files.files_in(dir).into_iter().map(|(_, file)| file.bytes);
         let sizes = stored.chain(plan.iter().map(|file| file.bytes));
@@ -214,9 +222,15 @@ impl SetAsideRecords {
     }
 
     /// Copies the records from `offset` on. Returns `false` unless all of them fit.
-    fn copy_tail(&self, partition: &Partition, offset: Offset, kind: SetAsideKind) -> Result<bool, PartitionError> {
+    fn copy_tail(
+        &self,
+        blocking: Blocking,
+        partition: &Partition,
+        offset: Offset,
+        kind: SetAsideKind,
+    ) -> Result<bool, PartitionError> {
         let dir = self.log_dir_of(partition).ok_or(PartitionError::Offline)?;
-        let plan = plan_files(partition, dir, offset, kind)?;
+        let plan = plan_files(blocking, partition, dir, offset, kind)?;
         self.files.scan(dir);
         // The files of an interrupted attempt are overwritten, so they need no further space.
         let mut added_bytes = 0;
@@ -233,7 +247,9 @@ impl SetAsideRecords {
             return Ok(false);
         }
         for PlannedFile { from, path, .. } in plan {
-            let Some(part) = read_part(partition, from)? else { break };
+            let Some(part) = read_part(blocking, partition, from)? else {
+                break;
+            };
             if !self.files.reserve(&path, kind, part.size_bytes()) {
                 return Ok(false);
             }
@@ -373,13 +389,14 @@ fn move_or_copy(disk: &dyn Disk, segment: &DiscardedSegment, path: &Path) -> io:
 }
 
 fn plan_files(
+    blocking: Blocking,
     partition: &Partition,
     dir: &Path,
     mut from: Offset,
     kind: SetAsideKind,
 ) -> Result<Vec<PlannedFile>, PartitionError> {
     let mut plan = Vec::new();
-    while let Some(part) = read_part(partition, from)? {
+    while let Some(part) = read_part(blocking, partition, from)? {
         let last = part.offsets.end - 1;
         let epoch = partition.inspect(|log| log.epochs().epoch_for_offset(last)).flatten();
         let version = format!("{last}-{}", epoch.map_or(0, |epoch| epoch.0));
@@ -391,11 +408,11 @@ fn plan_files(
     Ok(plan)
 }
 
-fn read_part(partition: &Partition, from: Offset) -> Result<Option<TailPart>, PartitionError> {
+fn read_part(blocking: Blocking, partition: &Partition, from: Offset) -> Result<Option<TailPart>, PartitionError> {
     if partition.log_end_offset().is_some_and(|end| from >= end) {
         return Ok(None);
     }
-    let part = partition.read_log(|log| TailPart::first_from(log, from));
+    let part = partition.read_log(blocking, |log| TailPart::first_from(log, from));
     Ok(part.ok_or(PartitionError::Offline)??)
 }
 

@@ -1,5 +1,6 @@
 //! Tests the events that can occur while a job has a log, or between two jobs that belong together.
 
+use klamm_io::Blocking;
 use klamm_types::BrokerEpoch;
 
 use super::*;
@@ -16,7 +17,7 @@ fn a_replica_survives_a_failure_of_its_source_directory_during_the_swap() {
         broker
             .manager
             .moves()
-            .move_replica(partition.name(), &destination)
+            .move_replica(Blocking::IN_TEST, partition.name(), &destination)
             .unwrap();
         broker.apply(&[fixture::directory_record(topic_id(2), 0, 0)]);
         wait_until(|| broker.disk.has_blocked()).await;

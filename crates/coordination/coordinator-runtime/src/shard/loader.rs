@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use klamm_io::Io;
+use klamm_io::{Blocking, Io};
 use klamm_log::LogError;
 use klamm_protocol::DecodeError;
 use klamm_records::control::{ControlError, ControlRecord};
@@ -98,8 +98,8 @@ pub(super) async fn load<M: ShardMachine>(
     loop {
         let from = loaded.end;
         let replica = partition.clone();
-        let step = move || load_step(&replica, loaded, step_bytes_max);
-        loaded = io.disk_threads.run(step).await?;
+        let step = move |blocking| load_step(blocking, &replica, loaded, step_bytes_max);
+        loaded = io.disk_threads.run_blocking(step).await?;
         if loaded.end == from {
             // Use the log end offset, because compaction may have removed the last records of the log.
             loaded.end = partition.log_end_offset().ok_or(PartitionError::Offline)?;
@@ -110,13 +110,14 @@ pub(super) async fn load<M: ShardMachine>(
 
 /// Replays chunks until it has read `bytes_max` or reached the end of a segment.
 fn load_step<M: ShardMachine>(
+    blocking: Blocking,
     partition: &Partition,
     mut loaded: LoadedMachine<M>,
     bytes_max: u32,
 ) -> Result<LoadedMachine<M>, LoadError> {
     let size_before = loaded.size_bytes;
     loop {
-        let chunk = read::<M>(partition, loaded.end, bytes_max.min(CHUNK_BYTES_MAX))?;
+        let chunk = read::<M>(blocking, partition, loaded.end, bytes_max.min(CHUNK_BYTES_MAX))?;
         let has_more = chunk.is_full && chunk.next_offset > loaded.end;
         loaded.end = chunk.next_offset;
         loaded.high_watermark = chunk.high_watermark;
@@ -130,8 +131,13 @@ fn load_step<M: ShardMachine>(
     }
 }
 
-fn read<M: ShardMachine>(partition: &Partition, from: Offset, max_bytes: u32) -> Result<Chunk<M::Record>, LoadError> {
-    let read = partition.read_blocking(ReadRequest::new(from, max_bytes, Isolation::Replica))?;
+fn read<M: ShardMachine>(
+    blocking: Blocking,
+    partition: &Partition,
+    from: Offset,
+    max_bytes: u32,
+) -> Result<Chunk<M::Record>, LoadError> {
+    let read = partition.read_blocking(blocking, ReadRequest::new(from, max_bytes, Isolation::Replica))?;
     let mut chunk = Chunk {
         records: Vec::new(),
         next_offset: from,

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use klamm_io::Blocking;
 use klamm_protocol::messages::alter_replica_log_dirs_request::AlterReplicaLogDirsRequest;
 use klamm_protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsResponse,
@@ -22,10 +23,18 @@ pub(crate) fn handle(
 ) -> impl Future<Output = AlterReplicaLogDirsResponse> + use<> {
     let io = session.broker.io.clone();
     let replicas = session.replicas(&access).clone();
-    async move { io.disk_threads.run(move || move_all(&replicas, request)).await }
+    async move {
+        io.disk_threads
+            .run_blocking(move |blocking| move_all(blocking, &replicas, request))
+            .await
+    }
 }
 
-fn move_all(replicas: &ReplicaManager, request: AlterReplicaLogDirsRequest) -> AlterReplicaLogDirsResponse {
+fn move_all(
+    blocking: Blocking,
+    replicas: &ReplicaManager,
+    request: AlterReplicaLogDirsRequest,
+) -> AlterReplicaLogDirsResponse {
     // If a partition is listed twice, the last directory wins.
     let mut targets: BTreeMap<TopicPartition, String> = BTreeMap::new();
     for directory in request.dirs {
@@ -48,7 +57,7 @@ fn move_all(replicas: &ReplicaManager, request: AlterReplicaLogDirsRequest) -> A
         }
         let error = replicas
             .moves()
-            .move_replica(&name, &path)
+            .move_replica(blocking, &name, &path)
             .map_or_else(|error| map_move_error(&name, &error), |()| ErrorCode::NONE);
         if let Some(topic) = results.last_mut() {
             topic.partitions.push(AlterReplicaLogDirPartitionResult {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use klamm_io::Blocking;
 use klamm_log::{FileRegion, LogError};
 use klamm_protocol::UnknownTaggedFields;
 use klamm_protocol::messages::create_topics_request::CreatableTopic;
@@ -209,9 +210,14 @@ impl Resources {
         self.replicas.fail_directory(directory, reason);
     }
 
-    /// Verifies records read from disk before they are sent. Blocks on disk I/O.
-    pub(crate) fn check_region(&self, partition: &Partition, region: &FileRegion) -> Result<(), PartitionError> {
-        self.replicas.check_region(partition, region)
+    /// Verifies records read from disk before they are sent.
+    pub(crate) fn check_region(
+        &self,
+        blocking: Blocking,
+        partition: &Partition,
+        region: &FileRegion,
+    ) -> Result<(), PartitionError> {
+        self.replicas.check_region(blocking, partition, region)
     }
 
     /// Returns how long a ListOffsets request without a timeout of its own waits for remote storage.

@@ -200,6 +200,7 @@ impl SimDisk {
         numbers: &[u64],
         perform: impl FnOnce(&mut SimDiskState, Option<FaultKind>) -> io::Result<T>,
     ) -> io::Result<T> {
+        crate::blocking::assert_may_use_disk();
         let mut state = self.state.lock();
         if !state.is_on {
             return Err(power_off_error());

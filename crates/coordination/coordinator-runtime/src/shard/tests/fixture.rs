@@ -7,7 +7,7 @@ use std::time::Duration;
 use klamm_builders::metadata_records;
 use klamm_config::{NodeConfig, Properties};
 use klamm_io::sim::{SimDisk, SimHost, Simulation};
-use klamm_io::{Io, Monotonic, time};
+use klamm_io::{Blocking, Io, Monotonic, time};
 use klamm_lifecycle::BrokerSession;
 use klamm_log::{AppendOrigin, LogDir, VerificationGuard};
 use klamm_metadata::{METADATA_VERSION, MetadataDelta, MetadataImage};
@@ -189,7 +189,9 @@ impl Fixture {
             verification: guard.flatten(),
             ..Submission::from(batch.as_mut_slice())
         };
-        self.partition().append_blocking(batch, append, None).unwrap();
+        self.partition()
+            .append_blocking(Blocking::IN_TEST, batch, append, None)
+            .unwrap();
     }
 
     /// Returns the record count of each batch in the log.

@@ -106,8 +106,8 @@ async fn load_and_verify(broker: &Arc<Broker>, fetched: &mut [PartitionResult]) 
         };
         let checker = broker.clone();
         let checked = partition.clone();
-        let check = move || checker.resources.check_region(&checked, &region);
-        if let Err(error) = broker.io.disk_threads.read_cold(check).await {
+        let check = move |blocking| checker.resources.check_region(blocking, &checked, &region);
+        if let Err(error) = broker.io.disk_threads.read_cold_blocking(check).await {
             if let PartitionError::Log(error) = &error {
                 broker.resources.report_log_error(&partition, error);
             }
