@@ -11,7 +11,7 @@ use klamm_mirror::StoredState;
 use klamm_types::NodeId;
 use tokio::sync::Notify;
 
-use crate::log_settings;
+use crate::metadata::log_settings;
 use crate::partition::{Partition, PartitionConfig, WorkQueues};
 
 #[derive(Debug)]

@@ -3,85 +3,51 @@
 //! [`ReplicaManager`] looks up partitions and applies metadata changes. [`Partition`] is one replica with its role. A
 //! request waits by parking a [`Wake`] on the partitions whose events it needs.
 //!
-//! Separate components do all other work, such as [`IsrTracker`], [`DirectoryMoves`], the replica fetchers and the log
-//! cleaner. Each component holds references only to the state that it uses. No component refers to the manager, and the
-//! modules form no import cycle.
+//! | folder | job |
+//! |---|---|
+//! | `partition` | one replica: appends, reads, the ISR, and the requests that wait |
+//! | `fetcher` | following a leader |
+//! | `directories` | log directories and their disks |
+//! | `maintenance` | flushes, checkpoints, retention, compaction and scrubbing |
+//! | `metadata` | the state that is derived from the cluster metadata |
+//!
+//! `replica_manager` connects these components. Each holds references only to the state that it uses, and none refers to the
+//! manager.
 
-mod assignments;
-mod batch_schedule;
-mod closing;
-mod cluster;
 mod context;
-mod copies;
-mod copy_budget;
-mod corrupt_segments;
-mod directory;
-mod directory_removal;
-mod disk_failover;
-mod disk_guard;
-mod disk_health;
-mod election_history;
-mod epoch_query;
-mod failures;
-mod fetch_batching;
+mod directories;
 mod fetcher;
-mod fetcher_table;
-mod follower_contacts;
-mod follower_monitor;
-mod incomplete_logs;
-mod isr;
-mod loading;
-mod log_directories;
-mod log_settings;
 mod maintenance;
-mod metadata_state;
-mod mirror_state;
-mod missing_segments;
-mod move_table;
-mod moves;
-mod opening;
+mod metadata;
 mod partition;
-mod readiness;
-mod reading;
-mod ready_queue;
-mod remote_tier;
-mod removed_replica;
 mod replica_manager;
-mod set_aside;
-mod strays;
-mod sync_limit;
-mod throttle;
-mod topic_table;
-mod waiting;
-mod wake_batch;
-mod write_backlog;
 
-pub use assignments::NewPartitions;
-pub use batch_schedule::{BatchSchedule, OpenBatch};
-pub use copy_budget::{CopyBudget, Ticket};
-pub use directory::Directory;
-pub use disk_failover::{DiskFailover, FailoverActions};
-pub use fetch_batching::ProducerAppend;
+pub use directories::assignments::NewPartitions;
+pub use directories::directory::Directory;
+pub use directories::disk::disk_failover::{DiskFailover, FailoverActions};
+pub use directories::loading::LoadingStatus;
+pub use directories::moves::{DirectoryMoves, MoveError, MovingReplica};
+pub use fetcher::copy_budget::{CopyBudget, Ticket};
 pub use fetcher::session::{FetcherSession, SessionRequest};
-pub use follower_monitor::FollowerMonitor;
-pub use isr::{FetchDecision, IsrTracker};
-pub use loading::LoadingStatus;
 pub use maintenance::StrayUsage;
-pub use metadata_state::DirectoryAssignment;
-pub use mirror_state::MirrorStateReader;
-pub use moves::{DirectoryMoves, MoveError, MovingReplica};
+pub use metadata::metadata_state::DirectoryAssignment;
+pub use metadata::mirror_state::MirrorStateReader;
+pub use metadata::readiness::{Leadership, Readiness};
+pub use partition::isr::follower_monitor::FollowerMonitor;
+pub use partition::isr::{FetchDecision, IsrTracker};
+pub use partition::reading::{MultiRead, ReadLimits};
+pub use partition::remote_tier::{
+    RemoteError, RemoteRead, RemoteRecords, RemoteTier, RemoteUsage, SearchFuture, StateQuery, TimeQuery,
+};
+pub use partition::waiting::batch_schedule::{BatchSchedule, OpenBatch};
+pub use partition::waiting::fetch_batching::ProducerAppend;
+pub use partition::waiting::ready_queue::ReadyQueue;
+pub use partition::waiting::wake_batch::batch_fetch_wakeups;
+pub use partition::waiting::{Event, Events, Interest, ParkGuard, WaitQueue, Wake};
 pub use partition::{
     Append, AppendResult, Commit, FetchClock, FetchEffect, FetchPosition, FetchResult, Follower, FollowerStep,
     IdleFetch, Isolation, IsrChange, IsrProposal, Leader, Lease, LogEnds, MirrorLeader, MirrorLog, OffsetQuery,
     Partition, PartitionConfig, PartitionError, PendingWrite, Read, ReadFrom, ReadRequest, ReplicaFetch, ReplicaStatus,
     ReplicaView, Submission, TieredReplica, Traffic, TrafficCounters,
 };
-pub use readiness::{Leadership, Readiness};
-pub use reading::{MultiRead, ReadLimits};
-pub use ready_queue::ReadyQueue;
-pub use remote_tier::{
-    RemoteError, RemoteRead, RemoteRecords, RemoteTier, RemoteUsage, SearchFuture, StateQuery, TimeQuery,
-};
 pub use replica_manager::ReplicaManager;
-pub use waiting::{Event, Events, Interest, ParkGuard, WaitQueue, Wake};
-pub use wake_batch::batch_fetch_wakeups;

@@ -5,9 +5,12 @@ use std::collections::BTreeSet;
 
 /// Returns the name of the logger for the target of a log line.
 pub(super) fn logger_name(target: &str) -> Cow<'_, str> {
-    let (crate_name, modules) = target.split_at(target.find(':').unwrap_or(target.len()));
-    match CRATE_LOGGERS.iter().find(|(name, _)| *name == crate_name) {
-        Some((_, logger)) => Cow::Owned(format!("{logger}{modules}")),
+    let rename = |(path, logger): &(&str, &'static str)| {
+        let modules = target.strip_prefix(path)?;
+        (modules.is_empty() || modules.starts_with(':')).then(|| format!("{logger}{modules}"))
+    };
+    match MOVED_LOGGERS.iter().find_map(rename) {
+        Some(name) => Cow::Owned(name),
         None => Cow::Borrowed(target),
     }
 }
@@ -44,13 +47,26 @@ pub(super) fn known_loggers(targets: impl Iterator<Item = &'static str>) -> BTre
     known
 }
 
-/// The crates that log under another name. Operators use logger names in settings and log queries, so a module keeps its
-/// logger when it moves to another crate.
-const CRATE_LOGGERS: [(&str, &str); 4] = [
+/// The crates and modules that log under another name; the first match applies. Operators use logger names in settings and log
+/// queries, so a module keeps its logger when it moves.
+const MOVED_LOGGERS: &[(&str, &str)] = &[
     ("klamm_channels", "klamm_lifecycle"),
     ("klamm_launcher", "klamm"),
     ("klamm_logging", "klamm::logging"),
     ("klamm_node", "klamm"),
+    ("klamm_replica::directories::disk", "klamm_replica"),
+    ("klamm_replica::directories", "klamm_replica"),
+    ("klamm_replica::fetcher::set_aside", "klamm_replica::set_aside"),
+    (
+        "klamm_replica::maintenance::missing_segments",
+        "klamm_replica::missing_segments",
+    ),
+    ("klamm_replica::metadata", "klamm_replica"),
+    (
+        "klamm_replica::partition::isr::follower_monitor",
+        "klamm_replica::follower_monitor",
+    ),
+    ("klamm_replica::partition::isr", "klamm_replica::isr"),
 ];
 
 /// Maps a logger name to the other crates that its log level also applies to.

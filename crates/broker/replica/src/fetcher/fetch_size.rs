@@ -10,7 +10,7 @@ use klamm_io::Monotonic;
 use klamm_protocol::messages::fetch_response::FetchResponse;
 use klamm_records::Batches;
 
-use crate::copy_budget::CopyBudget;
+use crate::fetcher::copy_budget::CopyBudget;
 
 #[derive(Debug, Default)]
 pub(super) struct FetchSize {

@@ -7,9 +7,9 @@ use klamm_log::RemoteState;
 use klamm_protocol::messages::list_offsets_request::ListOffsetsPartition;
 use klamm_types::{LeaderEpoch, NodeId, Offset};
 
-use crate::epoch_query::EpochQuery;
+use crate::fetcher::epoch_query::EpochQuery;
+use crate::partition::remote_tier::{RemoteTier, StateQuery};
 use crate::partition::{FetchPosition, Partition, id_of};
-use crate::remote_tier::{RemoteTier, StateQuery};
 
 /// The queries about one partition. Each returns `None` if the request fails or the leader does not know the offset.
 pub(super) struct LeaderOffsets<'a> {

@@ -12,7 +12,7 @@ use klamm_types::{ErrorCode, LeaderEpoch, Offset};
 
 use super::Fetchers;
 use super::leader_offsets::LeaderOffsets;
-use crate::fetcher_table::FetcherId;
+use crate::fetcher::fetcher_table::FetcherId;
 use crate::partition::{FetchPosition, FetchedRecords, FollowerStep, Partition, PartitionError, PendingTruncation};
 
 pub(super) struct LogUpdater<'f> {

@@ -6,8 +6,11 @@
 //! when it has no partitions.
 
 mod awaited_commits;
+pub(crate) mod copy_budget;
+pub(crate) mod epoch_query;
 mod failure;
 mod fetch_size;
+pub(crate) mod fetcher_table;
 mod leader_check;
 mod leader_offsets;
 mod log_updater;
@@ -15,8 +18,10 @@ mod max_wait;
 mod pacer;
 mod reconciler;
 pub(crate) mod session;
+pub(crate) mod set_aside;
 mod stall_check;
 mod task;
+pub(crate) mod throttle;
 
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -28,16 +33,16 @@ use klamm_protocol::messages::fetch_request::FetchRequest;
 use klamm_types::NodeId;
 use parking_lot::Mutex;
 
-use crate::cluster::ClusterView;
 use crate::context::BrokerContext;
-use crate::disk_guard::DiskGuard;
-use crate::failures::FailureHandler;
-use crate::fetcher_table::{FetcherId, FetcherTable};
-use crate::log_directories::LogDirectories;
+use crate::directories::disk::disk_guard::DiskGuard;
+use crate::directories::failures::FailureHandler;
+use crate::directories::log_directories::LogDirectories;
+use crate::fetcher::fetcher_table::{FetcherId, FetcherTable};
+use crate::fetcher::set_aside::SetAsideRecords;
+use crate::fetcher::throttle::Throttles;
 use crate::maintenance::{Checkpointer, Cleaner, Flusher};
+use crate::metadata::cluster::ClusterView;
 use crate::partition::{FetcherKind, Partition};
-use crate::set_aside::SetAsideRecords;
-use crate::throttle::Throttles;
 use failure::FetchFailure;
 use fetch_size::FetchSize;
 use reconciler::Reconciler;

@@ -7,7 +7,7 @@ use klamm_io::Monotonic;
 use parking_lot::Mutex;
 
 use super::fetch_size::{FetchSize, Received};
-use crate::copy_budget::{CopyBudget, Ticket};
+use crate::fetcher::copy_budget::{CopyBudget, Ticket};
 
 pub(super) struct FetchPacer {
     budget: Arc<Mutex<CopyBudget>>,

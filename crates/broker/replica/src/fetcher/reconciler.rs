@@ -215,7 +215,7 @@ impl<'a> Attempt<'a> {
         self.partition.queue_flush_if_needed();
         let mut has_more = true;
         while has_more {
-            let advance = move |blocking, partition: &Partition| {
+            let advance = move |_, partition: &Partition| {
                 partition
                     .is_online()
                     .then(|| review.advance().map(|has_more| (review, has_more)))
@@ -223,7 +223,7 @@ impl<'a> Attempt<'a> {
             (review, has_more) = self.on_disk(advance).await?;
         }
         let set_aside = self.fetchers.set_aside.clone();
-        let adopt = move |blocking, partition: &Partition| {
+        let adopt = move |_, partition: &Partition| {
             let kept = review.kept_files().iter().cloned();
             Some(Ok(Vec::from_iter(
                 kept.map(|file| set_aside.adopt(partition, &file).unwrap_or(file)),

@@ -13,7 +13,7 @@ use klamm_types::NodeId;
 use parking_lot::Mutex;
 
 use super::Fetchers;
-use crate::cluster::ClusterView;
+use crate::metadata::cluster::ClusterView;
 
 /// The stall detection of one fetcher. Clones share it.
 #[derive(Clone)]

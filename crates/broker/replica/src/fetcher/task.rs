@@ -21,7 +21,7 @@ use super::pacer::{FetchPacer, Turn};
 use super::session::{FetcherSession, Replica, ReplicaMap};
 use super::stall_check::StallCheck;
 use crate::context::BrokerContext;
-use crate::fetcher_table::{FetcherId, Inbox};
+use crate::fetcher::fetcher_table::{FetcherId, Inbox};
 use crate::partition::{FetchPosition, FetcherKind, NextFetch, Partition};
 
 pub(super) struct Fetcher {

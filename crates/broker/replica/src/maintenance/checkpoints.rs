@@ -12,13 +12,13 @@ use klamm_types::{Offset, TopicPartition, Uuid};
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::context::BrokerContext;
-use crate::directory::Directory;
-use crate::disk_health::CHECK_INTERVAL;
-use crate::failures::FailureHandler;
-use crate::log_directories::LogDirectories;
-use crate::move_table::MoveTable;
+use crate::directories::directory::Directory;
+use crate::directories::disk::disk_health::CHECK_INTERVAL;
+use crate::directories::failures::FailureHandler;
+use crate::directories::log_directories::LogDirectories;
+use crate::directories::move_table::MoveTable;
+use crate::metadata::topic_table::TopicTable;
 use crate::partition::{FlushQueue, Partition, Work, WorkQueues};
-use crate::topic_table::TopicTable;
 
 /// Writes the checkpoint files of all log directories.
 #[derive(Debug)]

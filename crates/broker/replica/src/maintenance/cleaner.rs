@@ -17,11 +17,11 @@ use parking_lot::Mutex;
 
 use super::{Checkpointer, Flusher};
 use crate::context::BrokerContext;
-use crate::failures::FailureHandler;
-use crate::log_directories::LogDirectories;
-use crate::move_table::MoveTable;
+use crate::directories::failures::FailureHandler;
+use crate::directories::log_directories::LogDirectories;
+use crate::directories::move_table::MoveTable;
+use crate::metadata::topic_table::TopicTable;
 use crate::partition::{Partition, Work};
-use crate::topic_table::TopicTable;
 
 /// The log that a cleaner has selected and claimed.
 struct ClaimedLog {

@@ -16,9 +16,9 @@ use tokio::sync::Semaphore;
 
 use super::Checkpointer;
 use crate::context::BrokerContext;
-use crate::directory::Directory;
-use crate::directory_removal::{DeletionReason, StrayReason};
-use crate::log_directories::LogDirectories;
+use crate::directories::directory::Directory;
+use crate::directories::directory_removal::{DeletionReason, StrayReason};
+use crate::directories::log_directories::LogDirectories;
 
 /// Renames the directories of deleted logs, and removes them once their delay has passed.
 #[derive(Debug)]

@@ -13,9 +13,9 @@ use klamm_types::TopicName;
 
 use super::{LogDeleter, Retention};
 use crate::context::BrokerContext;
-use crate::directory::Directory;
-use crate::failures::FailureHandler;
-use crate::log_directories::LogDirectories;
+use crate::directories::directory::Directory;
+use crate::directories::failures::FailureHandler;
+use crate::directories::log_directories::LogDirectories;
 use crate::partition::Work;
 
 /// Reacts to log directories that are full or nearly full.

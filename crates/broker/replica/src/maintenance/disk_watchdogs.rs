@@ -6,7 +6,7 @@ use std::time::Duration;
 use klamm_io::{TaskKind, Tasks, time};
 
 use crate::context::BrokerContext;
-use crate::directory::Directory;
+use crate::directories::directory::Directory;
 
 /// Starts one watchdog and one periodic probe per log directory. They stop with `tasks`.
 pub(crate) fn start_disk_watchdogs(context: &Arc<BrokerContext>, directories: &[Arc<Directory>], tasks: &Tasks) {

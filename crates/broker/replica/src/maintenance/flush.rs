@@ -24,11 +24,11 @@ use klamm_types::{Offset, Uuid};
 
 use super::Checkpointer;
 use crate::context::BrokerContext;
-use crate::directory::Directory;
-use crate::disk_guard::DiskGuard;
-use crate::failures::FailureHandler;
+use crate::directories::directory::Directory;
+use crate::directories::disk::disk_guard::DiskGuard;
+use crate::directories::failures::FailureHandler;
+use crate::metadata::topic_table::TopicTable;
 use crate::partition::{FlushQueue, Partition, Work};
-use crate::topic_table::TopicTable;
 
 /// Syncs logs to disk: periodically, after segment rolls, and in group commits.
 #[derive(Debug)]

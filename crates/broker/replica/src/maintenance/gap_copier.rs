@@ -20,12 +20,12 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::SegmentRepairer;
-use crate::cluster::ClusterView;
 use crate::context::BrokerContext;
-use crate::log_settings::mirror_state;
+use crate::fetcher::set_aside::{GapFile, SetAsideRecords};
+use crate::metadata::cluster::ClusterView;
+use crate::metadata::log_settings::mirror_state;
+use crate::metadata::topic_table::TopicTable;
 use crate::partition::Partition;
-use crate::set_aside::{GapFile, SetAsideRecords};
-use crate::topic_table::TopicTable;
 
 #[derive(Debug)]
 pub(crate) struct GapCopier {

@@ -5,11 +5,13 @@
 
 mod checkpoints;
 mod cleaner;
+pub(crate) mod corrupt_segments;
 mod deletion;
 mod disk_space;
 mod disk_watchdogs;
 mod flush;
 mod gap_copier;
+pub(crate) mod missing_segments;
 mod repair;
 mod retention;
 mod schedule;

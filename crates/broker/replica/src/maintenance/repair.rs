@@ -14,12 +14,12 @@ use klamm_records::Batches;
 use klamm_types::{ErrorCode, NodeId, Offset};
 
 use super::Cleaner;
-use crate::cluster::ClusterView;
 use crate::context::BrokerContext;
-use crate::failures::FailureHandler;
-use crate::metadata_state::MetadataState;
+use crate::directories::failures::FailureHandler;
+use crate::fetcher::set_aside::SetAsideRecords;
+use crate::metadata::cluster::ClusterView;
+use crate::metadata::metadata_state::MetadataState;
 use crate::partition::Partition;
-use crate::set_aside::SetAsideRecords;
 
 /// The reason why a repair from one replica failed.
 type RepairError = String;

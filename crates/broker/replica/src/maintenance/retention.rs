@@ -10,7 +10,7 @@ use klamm_io::Blocking;
 use klamm_log::SnapshotSync;
 
 use crate::context::BrokerContext;
-use crate::failures::FailureHandler;
+use crate::directories::failures::FailureHandler;
 use crate::partition::{FlushQueue, Partition, Work};
 
 /// Applies the retention settings to all logs.

@@ -8,8 +8,8 @@ use klamm_config::{NodeConfig, keys};
 use klamm_io::{Blocking, TaskKind, Tasks, time, watch};
 
 use crate::context::BrokerContext;
-use crate::loading::LoadingStatus;
-use crate::metadata_state::MetadataState;
+use crate::directories::loading::LoadingStatus;
+use crate::metadata::metadata_state::MetadataState;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Schedule {

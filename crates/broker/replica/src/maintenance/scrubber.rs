@@ -18,12 +18,12 @@ use parking_lot::Mutex;
 
 use super::{GapCopier, SegmentRepairer};
 use crate::context::BrokerContext;
-use crate::corrupt_segments::{CorruptSegments, SegmentKey};
-use crate::failures::FailureHandler;
-use crate::log_settings::mirror_state;
-use crate::missing_segments::MissingSegments;
+use crate::directories::failures::FailureHandler;
+use crate::maintenance::corrupt_segments::{CorruptSegments, SegmentKey};
+use crate::maintenance::missing_segments::MissingSegments;
+use crate::metadata::log_settings::mirror_state;
+use crate::metadata::topic_table::TopicTable;
 use crate::partition::{Partition, PartitionError, Work};
-use crate::topic_table::TopicTable;
 
 /// Verifies sealed segments in the background, and schedules the repair of corrupt ones.
 #[derive(Debug)]

@@ -22,11 +22,11 @@ use klamm_types::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicPartition, Uuid};
 use parking_lot::Mutex;
 
 use super::LogDeleter;
-use crate::cluster::ClusterView;
 use crate::context::BrokerContext;
-use crate::directory_removal::DeletionReason;
-use crate::log_directories::LogDirectories;
-use crate::metadata_state::MetadataState;
+use crate::directories::directory_removal::DeletionReason;
+use crate::directories::log_directories::LogDirectories;
+use crate::metadata::cluster::ClusterView;
+use crate::metadata::metadata_state::MetadataState;
 
 /// The stray directories of one log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -11,9 +11,9 @@ use klamm_types::Uuid;
 use parking_lot::Mutex;
 
 use crate::context::BrokerContext;
-use crate::directory::Directory;
-use crate::failures::FailureHandler;
-use crate::log_directories::LogDirectories;
+use crate::directories::directory::Directory;
+use crate::directories::failures::FailureHandler;
+use crate::directories::log_directories::LogDirectories;
 use crate::partition::{Partition, Work};
 
 /// Makes the `partition.metadata` files of new partitions durable.

@@ -2,7 +2,7 @@
 //!
 //! Left alone, the kernel collects gigabytes of dirty pages and then writes them all, as does the sync after a segment roll.
 //! Appends stall behind such a burst for seconds. Pacing keeps the disk's queue short, and measures how far the disk is
-//! behind (see [`crate::write_backlog`]). It makes no data durable.
+//! behind (see [`crate::directories::disk::write_backlog`]). It makes no data durable.
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
@@ -14,10 +14,10 @@ use klamm_io::{Blocking, TaskKind, Tasks, time};
 use klamm_log::Writeback;
 
 use crate::context::BrokerContext;
-use crate::directory::Directory;
-use crate::disk_guard::DiskGuard;
-use crate::failures::FailureHandler;
-use crate::log_directories::LogDirectories;
+use crate::directories::directory::Directory;
+use crate::directories::disk::disk_guard::DiskGuard;
+use crate::directories::failures::FailureHandler;
+use crate::directories::log_directories::LogDirectories;
 use crate::partition::{Partition, Work};
 
 #[derive(Debug)]

@@ -11,7 +11,7 @@ use klamm_records::validate::CheckedBatch;
 use klamm_types::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 
 use super::{AppendTurn, Partition, PartitionError, PendingWrite, ReadFrom, ReplicaState};
-use crate::disk_guard::Writer;
+use crate::directories::disk::disk_guard::Writer;
 
 /// The options of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use klamm_log::LogError;
 use klamm_types::{LeaderEpoch, Offset};
 
-use crate::remote_tier::RemoteError;
+use crate::partition::remote_tier::RemoteError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum PartitionError {

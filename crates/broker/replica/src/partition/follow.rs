@@ -16,8 +16,8 @@ use super::{
     AppendTurn, FetchResult, FetcherKind, Follower, FollowerStep, Partition, PartitionError, PendingWrite,
     ReplicaState, Role, StateGuard,
 };
-use crate::disk_guard::Writer;
-use crate::waiting::{Event, Events};
+use crate::directories::disk::disk_guard::Writer;
+use crate::partition::waiting::{Event, Events};
 
 /// The position from which a follower fetches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -426,7 +426,7 @@ mod tests {
     use klamm_types::{Timestamp, Uuid};
 
     use super::*;
-    use crate::disk_guard::DiskGuard;
+    use crate::directories::disk::disk_guard::DiskGuard;
     use crate::partition::{
         Access, BorrowedLog, Isolation, PartitionConfig, PendingTruncation, ReadFrom, ReadRequest, Work, WorkQueues,
     };

@@ -11,7 +11,7 @@ use super::{
     FetchClock, FetchEffect, IdleFetch, LogEnds, Partition, PartitionError, ReadFrom, ReadRequest, ReplicaFetch,
     ReplicaState, read,
 };
-use crate::waiting::{Event, Events};
+use crate::partition::waiting::{Event, Events};
 
 /// Brokers that are neither fenced nor shutting down, with their epochs.
 pub(crate) type ActiveBrokers = BTreeMap<NodeId, BrokerEpoch>;

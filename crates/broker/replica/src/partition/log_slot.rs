@@ -13,9 +13,9 @@ use klamm_types::Offset;
 use parking_lot::Condvar;
 
 use super::{Partition, ReplicaState, Role, StateGuard};
-use crate::disk_guard::RunningSync;
-use crate::disk_health::CHECK_INTERVAL;
-use crate::waiting::{Event, Events};
+use crate::directories::disk::disk_guard::RunningSync;
+use crate::directories::disk::disk_health::CHECK_INTERVAL;
+use crate::partition::waiting::{Event, Events};
 
 #[derive(Debug)]
 pub(super) struct LogSlot {

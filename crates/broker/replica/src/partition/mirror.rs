@@ -14,8 +14,8 @@ use super::{
     AppendResult, AppendTurn, Isolation, LogSlot, Partition, PartitionError, PendingWrite, ReadFrom, ReadRequest,
     ReplicaState, StateGuard,
 };
-use crate::disk_guard::Writer;
-use crate::waiting::{Event, Events, Wake};
+use crate::directories::disk::disk_guard::Writer;
+use crate::partition::waiting::{Event, Events, Wake};
 
 /// A partition in one leader epoch and one mirror state. All operations fail once either has changed.
 #[derive(Clone, Debug)]

@@ -14,18 +14,22 @@ mod follower;
 mod follower_log;
 mod follower_truncation;
 mod in_sync;
+pub(crate) mod isr;
 mod leader;
 mod log_slot;
 mod mirror;
 mod offsets;
 mod progress;
 mod read;
+pub(crate) mod reading;
 mod relocation;
+pub(crate) mod remote_tier;
 mod role;
 mod round_trips;
 mod state;
 mod stats;
 mod tiered;
+pub(crate) mod waiting;
 mod work_queues;
 mod write_queue;
 
@@ -41,8 +45,8 @@ use klamm_mirror::TopicState;
 use klamm_types::{LeaderEpoch, NodeId, Offset, PartitionEpoch, TopicPartition, Uuid};
 use parking_lot::Condvar;
 
-use crate::disk_guard::{DiskGuard, Writer};
-use crate::waiting::{Event, Events, LazyWaitQueue, ParkGuard, WaitQueue, Wake};
+use crate::directories::disk::disk_guard::{DiskGuard, Writer};
+use crate::partition::waiting::{Event, Events, LazyWaitQueue, ParkGuard, WaitQueue, Wake};
 
 pub use append::{Append, AppendResult, Commit, Lease, Submission};
 use disk_work::PartitionDiskWork;

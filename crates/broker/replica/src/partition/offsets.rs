@@ -7,7 +7,7 @@ use klamm_metadata::LogSummary;
 use klamm_types::{LeaderEpoch, Offset, Timestamp};
 
 use super::{Isolation, Partition, PartitionError, PendingWrite, ReadFrom, ReplicaState, Role};
-use crate::waiting::Event;
+use crate::partition::waiting::Event;
 
 /// A ListOffsets query, with names for the special timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

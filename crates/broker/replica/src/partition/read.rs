@@ -7,7 +7,7 @@ use klamm_log::{AbortedTxn, EpochEndOffset, FetchIsolation, FileRegion, LogSnaps
 use klamm_types::{LeaderEpoch, NodeId, Offset, Uuid};
 
 use super::{LogSlot, Partition, PartitionError, ReplicaState, Role, StateGuard, tiered};
-use crate::remote_tier::{RemoteRead, RemoteRecords};
+use crate::partition::remote_tier::{RemoteRead, RemoteRecords};
 
 /// The upper limit of what a reader may see.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use klamm_types::LeaderEpoch;
 use parking_lot::Mutex;
 
 use super::{Access, BorrowedLog, Follower, Partition, PartitionError, Role};
-use crate::disk_guard::DiskGuard;
+use crate::directories::disk::disk_guard::DiskGuard;
 
 impl Partition {
     /// Creates a future replica on `log`. It acts as a follower of this broker, regardless of the partition's leader.

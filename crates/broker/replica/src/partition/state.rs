@@ -14,7 +14,7 @@ use super::log_slot::LogSlot;
 use super::work_queues::{Count, Tracking, Work};
 use super::write_queue::WriteQueue;
 use super::{Leader, PartitionConfig, PartitionError, ReadFrom, Role};
-use crate::disk_guard::DiskGuard;
+use crate::directories::disk::disk_guard::DiskGuard;
 
 #[derive(Debug)]
 pub(super) struct ReplicaState {

@@ -14,8 +14,8 @@ use super::{
     Access, BorrowedLog, Isolation, LogChanges, OffsetQuery, Partition, PartitionError, ReadFrom, ReadRequest,
     ReplicaState,
 };
-use crate::remote_tier::{RemoteError, RemoteTier, TimeQuery};
-use crate::waiting::{Event, Events, Wake};
+use crate::partition::remote_tier::{RemoteError, RemoteTier, TimeQuery};
+use crate::partition::waiting::{Event, Events, Wake};
 
 /// A partition as the remote log manager uses it.
 #[derive(Clone, Debug)]

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use super::Partition;
 use super::state::ReplicaState;
-use crate::remote_tier::RemoteTierSlot;
+use crate::partition::remote_tier::RemoteTierSlot;
 
 /// A reason for a background task to visit a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -18,8 +18,8 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::log_slot::{Access, BorrowedLog, ReturnedLog};
 use super::{Partition, PartitionError, ReplicaState, StateGuard};
-use crate::disk_guard::Writer;
-use crate::waiting::{Event, Wake};
+use crate::directories::disk::disk_guard::Writer;
+use crate::partition::waiting::{Event, Wake};
 
 /// The result of a write, or of another operation that needs the log itself. Dropping it cancels a write that has not started.
 #[derive(Debug)]

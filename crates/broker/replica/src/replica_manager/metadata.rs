@@ -21,12 +21,12 @@ use klamm_types::{TopicPartition, Uuid};
 
 use super::ReplicaManager;
 use crate::context::TopicSettings;
-use crate::directory_removal::DeletionReason;
-use crate::log_settings::mirror_state;
-use crate::metadata_state::{DirectoryAssignment, DiskJob, MetadataProgress};
-use crate::opening::{OpenError, OpenPlan, Opening, Outcome};
+use crate::directories::directory_removal::DeletionReason;
+use crate::directories::opening::{OpenError, OpenPlan, Opening, Outcome};
+use crate::metadata::log_settings::mirror_state;
+use crate::metadata::metadata_state::{DirectoryAssignment, DiskJob, MetadataProgress};
+use crate::metadata::removed_replica::RemovedReplica;
 use crate::partition::Partition;
-use crate::removed_replica::RemovedReplica;
 
 /// Pending disk work.
 #[derive(Debug, Default)]

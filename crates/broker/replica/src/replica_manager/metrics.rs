@@ -6,11 +6,11 @@ use klamm_io::metrics::{Collect, Labels, Metric, Sample};
 use klamm_types::TopicName;
 
 use super::ReplicaManager;
-use crate::isr::IsrTracker;
-use crate::log_directories::LogDirectories;
-use crate::moves::DirectoryMoves;
+use crate::directories::log_directories::LogDirectories;
+use crate::directories::moves::DirectoryMoves;
+use crate::fetcher::set_aside::SetAsideKind;
+use crate::partition::isr::IsrTracker;
 use crate::partition::{Count, Partition, Traffic, Work, WorkQueues};
-use crate::set_aside::SetAsideKind;
 
 impl Collect for ReplicaManager {
     fn collect(&self, samples: &mut Vec<Sample>) {

@@ -23,31 +23,31 @@ use klamm_types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionId, TopicNa
 use parking_lot::Mutex;
 
 use self::housekeeping::Maintenance;
-use crate::assignments::{DirectoryAssignments, NewPartitions};
-use crate::closing::LogCloser;
-use crate::cluster::ClusterView;
 use crate::context::BrokerContext;
-use crate::directory::Directory;
-use crate::disk_failover::DiskFailover;
-use crate::election_history::ElectionHistory;
-use crate::failures::FailureHandler;
+use crate::directories::assignments::{DirectoryAssignments, NewPartitions};
+use crate::directories::closing::LogCloser;
+use crate::directories::directory::Directory;
+use crate::directories::disk::disk_failover::DiskFailover;
+use crate::directories::failures::FailureHandler;
+use crate::directories::loading::LoadingStatus;
+use crate::directories::log_directories::LogDirectories;
+use crate::directories::move_table::MoveTable;
+use crate::directories::moves::DirectoryMoves;
+use crate::directories::opening::LogOpener;
+use crate::directories::strays::StrayDirectories;
 use crate::fetcher::Fetchers;
-use crate::fetcher_table::FetcherTable;
-use crate::follower_monitor::FollowerMonitor;
-use crate::isr::IsrTracker;
-use crate::loading::LoadingStatus;
-use crate::log_directories::LogDirectories;
+use crate::fetcher::fetcher_table::FetcherTable;
+use crate::fetcher::throttle::Throttles;
 use crate::maintenance::{Scheduler, StrayUsage, start_disk_watchdogs};
-use crate::metadata_state::MetadataState;
-use crate::move_table::MoveTable;
-use crate::moves::DirectoryMoves;
-use crate::opening::LogOpener;
+use crate::metadata::cluster::ClusterView;
+use crate::metadata::election_history::ElectionHistory;
+use crate::metadata::metadata_state::MetadataState;
+use crate::metadata::readiness::Readiness;
+use crate::metadata::topic_table::TopicTable;
+use crate::partition::isr::IsrTracker;
+use crate::partition::isr::follower_monitor::FollowerMonitor;
+use crate::partition::remote_tier::RemoteTier;
 use crate::partition::{Count, Partition, PartitionError, Traffic, Work};
-use crate::readiness::Readiness;
-use crate::remote_tier::RemoteTier;
-use crate::strays::StrayDirectories;
-use crate::throttle::Throttles;
-use crate::topic_table::TopicTable;
 
 #[derive(Debug)]
 pub struct ReplicaManager {

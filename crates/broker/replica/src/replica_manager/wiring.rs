@@ -7,34 +7,34 @@ use parking_lot::Mutex;
 
 use super::ReplicaManager;
 use super::housekeeping::Maintenance;
-use crate::assignments::DirectoryAssignments;
-use crate::closing::LogCloser;
-use crate::cluster::ClusterView;
 use crate::context::BrokerContext;
-use crate::corrupt_segments::CorruptSegments;
-use crate::directory::Directory;
-use crate::election_history::ElectionHistory;
-use crate::failures::FailureHandler;
+use crate::directories::assignments::DirectoryAssignments;
+use crate::directories::closing::LogCloser;
+use crate::directories::directory::Directory;
+use crate::directories::failures::FailureHandler;
+use crate::directories::incomplete_logs::IncompleteLogs;
+use crate::directories::loading::LoadingStatus;
+use crate::directories::log_directories::LogDirectories;
+use crate::directories::move_table::MoveTable;
+use crate::directories::moves::{DirectoryMoves, MoveState};
+use crate::directories::opening::LogOpener;
+use crate::directories::strays::StrayDirectories;
 use crate::fetcher::Fetchers;
-use crate::fetcher_table::FetcherTable;
-use crate::incomplete_logs::IncompleteLogs;
-use crate::isr::IsrTracker;
-use crate::loading::LoadingStatus;
-use crate::log_directories::LogDirectories;
+use crate::fetcher::fetcher_table::FetcherTable;
+use crate::fetcher::set_aside::SetAsideRecords;
+use crate::fetcher::throttle::Throttles;
+use crate::maintenance::corrupt_segments::CorruptSegments;
 use crate::maintenance::{
     Checkpointer, Cleaner, DiskSpaceMonitor, Flusher, GapCopier, LogDeleter, Retention, Scrubber, SegmentRepairer,
     StrayCollector, TopicIdSyncer, WritebackPacer,
 };
-use crate::metadata_state::MetadataState;
-use crate::move_table::MoveTable;
-use crate::moves::{DirectoryMoves, MoveState};
-use crate::opening::LogOpener;
+use crate::metadata::cluster::ClusterView;
+use crate::metadata::election_history::ElectionHistory;
+use crate::metadata::metadata_state::MetadataState;
+use crate::metadata::readiness::Readiness;
+use crate::metadata::topic_table::TopicTable;
 use crate::partition::FlushQueue;
-use crate::readiness::Readiness;
-use crate::set_aside::SetAsideRecords;
-use crate::strays::StrayDirectories;
-use crate::throttle::Throttles;
-use crate::topic_table::TopicTable;
+use crate::partition::isr::IsrTracker;
 
 /// The state that several components share. This struct exists only during their construction; afterwards each component
 /// keeps just the parts that it uses.
