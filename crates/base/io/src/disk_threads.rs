@@ -8,8 +8,8 @@
 //! - Quorum I/O never queues behind a log recovery, which can take minutes, longer than the other voters wait.
 //! - Remote calls through blocking libraries use a pool that starts with the first such call.
 //!
-//! The queues are bounded: the submitter waits when one is full, which provides backpressure. In the simulator a job
-//! runs on the submitting task, so that the seed determines the order.
+//! The queues are bounded: the submitter waits when one is full, which provides backpressure. In the simulator only one
+//! job runs at a time, so that the seed determines the order.
 
 use std::any::Any;
 use std::cell::Cell;
@@ -46,7 +46,7 @@ enum Kind {
     },
     Inline,
     #[cfg(feature = "sim")]
-    Sim(crate::sim::SimRandom),
+    Sim(crate::sim::SimJobs),
 }
 
 impl DiskThreads {
@@ -74,8 +74,8 @@ impl DiskThreads {
 
     /// Creates an instance that runs some jobs immediately and others after a short delay, chosen by `random`.
     #[cfg(feature = "sim")]
-    pub fn simulated(random: crate::sim::SimRandom) -> Self {
-        Self(Kind::Sim(random))
+    pub fn simulated(random: crate::sim::SimRandom, disk: crate::sim::SimDisk) -> Self {
+        Self(Kind::Sim(crate::sim::SimJobs::new(random, disk)))
     }
 
     /// Runs `job` on a disk thread. A panic in the job propagates to the caller. Dropping the returned future cancels a
@@ -89,13 +89,7 @@ impl DiskThreads {
             Kind::Pool { jobs, .. } => downcast(jobs.run(erase(job)).await),
             Kind::Inline => job(),
             #[cfg(feature = "sim")]
-            Kind::Sim(random) => {
-                // Simulate disk latency, so that jobs complete out of order.
-                if random.one_in(4) {
-                    crate::time::sleep(std::time::Duration::from_millis(random.between(1, 5))).await;
-                }
-                job()
-            }
+            Kind::Sim(jobs) => jobs.run(job).await,
         }
     }
 
@@ -116,6 +110,8 @@ impl DiskThreads {
     {
         match &self.0 {
             Kind::Pool { quorum, .. } => downcast(quorum.run(erase(job)).await),
+            #[cfg(feature = "sim")]
+            Kind::Sim(jobs) => jobs.run_concurrently(job).await,
             _ => self.run(job).await,
         }
     }
@@ -141,6 +137,8 @@ impl DiskThreads {
     {
         match &self.0 {
             Kind::Pool { cold_reads, .. } => downcast(cold_reads.run(erase(job)).await),
+            #[cfg(feature = "sim")]
+            Kind::Sim(jobs) => jobs.run_concurrently(job).await,
             _ => self.run(job).await,
         }
     }

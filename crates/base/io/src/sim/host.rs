@@ -137,7 +137,7 @@ impl Io {
             memory_limit: None,
             memory_usage: crate::MemoryUsage::Simulated(Arc::default()),
             cpu_count: 2,
-            disk_threads: DiskThreads::simulated(random.fork("disk threads")),
+            disk_threads: DiskThreads::simulated(random.fork("disk threads"), disk.clone()),
             random: Arc::new(random),
             metrics: Metrics::default(),
         }

@@ -16,6 +16,7 @@ mod trace;
 pub use allocator::CountingAllocator;
 pub use bucket::{BucketBehavior, SimBucket};
 pub use clock::SimClock;
+pub(crate) use disk::jobs::SimJobs;
 pub use disk::{DiskOp, Fault, FaultKind, SimDisk};
 pub use frames::serve_frames;
 pub use host::{SimHost, Simulation, run};

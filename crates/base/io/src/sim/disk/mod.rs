@@ -7,6 +7,7 @@
 mod content;
 mod fault;
 mod inode;
+pub(super) mod jobs;
 mod tree;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,6 +42,7 @@ struct SimDiskState {
     tree: Tree,
     random: SimRandom,
     faults: Vec<Fault>,
+    slow_swap: jobs::SlowSwap,
     is_on: bool,
     /// The number that identifies the current run of the process. File handles from an earlier run are invalid.
     incarnation: u64,
@@ -64,6 +66,7 @@ impl SimDisk {
                 tree: Tree::new(),
                 random,
                 faults: Vec::new(),
+                slow_swap: jobs::SlowSwap::default(),
                 is_on: true,
                 incarnation: 0,
                 locks: Default::default(),
@@ -201,6 +204,7 @@ impl SimDisk {
         perform: impl FnOnce(&mut SimDiskState, Option<FaultKind>) -> io::Result<T>,
     ) -> io::Result<T> {
         crate::blocking::assert_may_use_disk();
+        self.delay_swap_step(op, path)?;
         let mut state = self.state.lock();
         if !state.is_on {
             return Err(power_off_error());
