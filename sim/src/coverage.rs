@@ -41,6 +41,7 @@ coverage! {
     SequenceRejected "gaps in sequence numbers rejected";
     ProducerFenced "old producer epochs rejected";
     RetryAcked "batches acknowledged after a retry";
+    SentBeforeRetry "batches sent to a new leader while earlier ones were in flight to the old one";
     GroupJoined "group members that got an assignment";
     GroupShared "assignments shared by several members";
     OffsetCommitted "offsets committed";
@@ -91,6 +92,7 @@ coverage! {
     RackLostPower "power cuts of a rack";
     RecordRescued "committed records that survived a power cut on only some replicas";
     Paused "process pauses";
+    LeaderMovedDuringPause "leaders moved while a node was paused";
     LookupsDelayed "periods of slow name lookups";
     ConnectionsForgotten "nodes whose connections a firewall dropped";
     NodesPartitioned "network partitions between nodes";

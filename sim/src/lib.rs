@@ -23,6 +23,7 @@ pub mod group_intervals;
 pub mod groups;
 pub mod history;
 pub mod holes;
+mod leader_move;
 pub mod link;
 pub mod mirror;
 pub mod nemesis;

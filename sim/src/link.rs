@@ -219,7 +219,8 @@ impl Link {
         response
     }
 
-    async fn open(&mut self, node: NodeId) -> Result<Connection, ClientError> {
+    /// Returns the open connection to `node`, connecting if necessary.
+    pub async fn open(&mut self, node: NodeId) -> Result<Connection, ClientError> {
         if let Some(connection) = self.connections.get(&node).filter(|c| !c.is_closed()) {
             return Ok(connection.clone());
         }

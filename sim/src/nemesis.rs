@@ -23,6 +23,8 @@ pub enum FaultEvent {
     PowerCut { is_all: bool, downtime: Duration },
     /// The node's process is paused.
     Pause { duration: Duration },
+    /// The node's process is paused briefly, while leaders move between the other brokers.
+    LeaderMove { duration: Duration },
     /// The network between nodes is partitioned.
     NodePartition { shape: PartitionShape, duration: Duration },
     /// The network is impaired without being partitioned.
@@ -83,6 +85,9 @@ pub fn draw(random: &SimRandom, faults: &Faults) -> FaultEvent {
         (faults.several_crash, several_crash),
         (faults.power_loss && faults.is_cluster, power_cut),
         (faults.pause, pause),
+        (faults.leader_move, leader_move),
+        (faults.leader_move, leader_move),
+        (faults.leader_move, leader_move),
         (faults.cut, node_partition),
         (faults.cut, node_partition),
         (faults.cut, network_fault),
@@ -148,6 +153,12 @@ fn power_cut(random: &SimRandom, faults: &Faults) -> FaultEvent {
 fn pause(random: &SimRandom, _: &Faults) -> FaultEvent {
     FaultEvent::Pause {
         duration: Duration::from_millis(random.between(100, 12_000)),
+    }
+}
+
+fn leader_move(random: &SimRandom, _: &Faults) -> FaultEvent {
+    FaultEvent::LeaderMove {
+        duration: Duration::from_millis(random.between(500, 2000)),
     }
 }
 

@@ -18,6 +18,7 @@ use crate::cluster::Cluster;
 use crate::coverage::{Counters, Coverage};
 use crate::damage;
 use crate::durability::StopKind;
+use crate::leader_move;
 use crate::link::Link;
 use crate::nemesis::{self, FaultEvent};
 use crate::network_faults;
@@ -81,7 +82,7 @@ pub(crate) struct Scenario {
     pub(crate) world: World,
     pub(crate) random: SimRandom,
     pub(crate) cluster: Cluster,
-    checker: Link,
+    pub(crate) checker: Link,
     checker_host: SimHost,
     pub(crate) clients: Vec<SimHost>,
     pub(crate) stale_copies: Vec<StaleCopy>,
@@ -221,6 +222,7 @@ impl Scenario {
             }
             FaultEvent::PowerCut { is_all, downtime } => power_cut::inject(self, node, is_all, downtime).await,
             FaultEvent::Pause { duration } => self.pause(node, duration).await,
+            FaultEvent::LeaderMove { duration } => leader_move::inject(self, node, duration).await,
             FaultEvent::NodePartition { shape, duration } => {
                 self.partition_nodes(shape, node, duration, simulation).await
             }

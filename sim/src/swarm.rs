@@ -32,6 +32,7 @@ pub struct Swarm {
     pub faults: Faults,
     pub operations: Operations,
     pub net: Net,
+    /// The first idempotent producer behaves like the Java producer, and the others misbehave.
     pub idempotent_producers: u64,
     pub plain_producers: u64,
     pub fetchers: u64,
@@ -106,6 +107,8 @@ pub struct Faults {
     pub is_cluster: bool,
     pub several_crash: bool,
     pub pause: bool,
+    /// Leaders move while a follower is paused.
+    pub leader_move: bool,
     /// The network between nodes is partitioned.
     pub cut: bool,
     /// Crashes occur in the middle of a disk operation rather than between two disk operations.
@@ -147,6 +150,8 @@ impl Swarm {
         let operations = Operations::draw(&random.fork("operations"), &swarm.members, swarm.has_dynamic_voters);
         swarm.operations = operations;
         operations.adapt(&mut swarm);
+        // A leader move reorders the replicas, which would override another reassignment.
+        swarm.faults.leader_move = swarm.brokers().count() > 2 && !operations.reassignments && !operations.balancer;
         if random.fork("batching").one_in(2) {
             // The clients are too slow to keep a fetch session busy at the default interval.
             swarm.set("klamm.fetch.batch.interval.us", "40000");
@@ -271,6 +276,7 @@ impl Faults {
             is_cluster: nodes > 1,
             several_crash: nodes > 1 && random.one_in(3),
             pause: nodes > 1 && random.one_in(3),
+            leader_move: false,
             cut: nodes > 1 && random.one_in(2),
             in_operations: random.one_in(2),
             while_starting: random.one_in(3),

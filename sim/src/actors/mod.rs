@@ -14,6 +14,7 @@ pub mod heartbeat;
 pub mod heartbeat_timer;
 pub mod idempotent_producer;
 pub mod java_consumer;
+pub mod java_producer;
 pub mod list_offsets;
 pub mod membership;
 pub mod mover;
@@ -63,7 +64,10 @@ pub fn start(simulation: &Simulation, world: &World) -> Vec<SimHost> {
     };
     let swarm = &world.swarm;
     spawn(world, host("admin".to_owned()), admin::run);
-    for index in 0..swarm.idempotent_producers {
+    let (link, random, io) = host("java-producer".to_owned());
+    let producer = java_producer::JavaProducer::new(world.clone(), link, random);
+    io.tasks.spawn(TaskKind::Workload, producer.run());
+    for index in 1..swarm.idempotent_producers {
         let (link, random, io) = host(format!("idempotent-{index}"));
         let producer = idempotent_producer::IdempotentProducer::new(world.clone(), link, random);
         io.tasks.spawn(TaskKind::Workload, producer.run());

@@ -1,6 +1,4 @@
 //! A non-idempotent producer that sends each batch once, with a random `acks` setting and no retries.
-//!
-//! Only its pipelined batches can have a producer ID, because a broker appends the others one request after another.
 
 use std::time::Duration;
 
@@ -8,7 +6,7 @@ use futures_util::future::join_all;
 use klamm_io::sim::SimRandom;
 use klamm_io::{Random, time};
 
-use super::produce::{self, ACKS_ALL, Batch, ProduceOutcome, ProducerSequence};
+use super::produce::{self, ACKS_ALL, Batch, ProduceOutcome};
 use super::{pick, think};
 use crate::coverage::Coverage;
 use crate::history::Observation;
@@ -52,7 +50,7 @@ struct Producer<'a> {
 impl Producer<'_> {
     /// Sends one batch. Returns the values that were sent, or `None` if the batch needs an acknowledgement and got none.
     async fn send(&mut self, acks: i16) -> Option<Vec<ValueId>> {
-        let (values, outcome) = self.send_batch(acks, false).await;
+        let (values, outcome) = self.send_batch(acks).await;
         match outcome {
             ProduceOutcome::Acked { .. } => self.world.counters.hit(Coverage::Acked),
             ProduceOutcome::Unknown(Some(_)) if acks == 0 => return Some(Vec::new()),
@@ -62,7 +60,7 @@ impl Producer<'_> {
         Some(values)
     }
 
-    async fn send_batch(&mut self, acks: i16, is_idempotent: bool) -> (Vec<ValueId>, ProduceOutcome) {
+    async fn send_batch(&mut self, acks: i16) -> (Vec<ValueId>, ProduceOutcome) {
         let Self {
             world,
             random,
@@ -72,16 +70,7 @@ impl Producer<'_> {
         let key = world.history.open(&self.topic, partition);
         let values = world.history.new_values(key, random.between(1, 5) as usize);
         let now = world.swarm.wall(self.link.io());
-        let batch = if is_idempotent {
-            let sequence = ProducerSequence {
-                producer_id: 1_000_000 + (random.next_u64() >> 24) as i64,
-                epoch: 0,
-                base_sequence: 0,
-            };
-            Batch::idempotent(random, &values, now, sequence)
-        } else {
-            Batch::plain(random, &values, now)
-        };
+        let batch = Batch::plain(random, &values, now);
         let call = world.history.call();
         let outcome = produce::call(world, self.link, &self.topic, partition, &batch, acks, random).await;
         produce::record_outcome(world, self.link, key, call, &values, acks, outcome);
@@ -114,7 +103,7 @@ impl Producer<'_> {
                     topic,
                     partition,
                 };
-                match producer.send_batch(acks, !random.one_in(5)).await {
+                match producer.send_batch(acks).await {
                     (_, ProduceOutcome::Acked { base_offset }) => Some(base_offset),
                     _ => None,
                 }

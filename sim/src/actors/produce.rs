@@ -173,7 +173,7 @@ fn check_replica_requirement(world: &World, topic: &LiveTopic, partition: i32, c
     }
 }
 
-fn interpret(code: ErrorCode, base_offset: i64) -> ProduceOutcome {
+pub fn interpret(code: ErrorCode, base_offset: i64) -> ProduceOutcome {
     match code {
         ErrorCode::NONE => ProduceOutcome::Acked { base_offset },
         // The outcome is unknown, because the broker can return these errors after it has appended the records.

@@ -84,6 +84,20 @@ pub fn check_rejection(world: &World, previous: Option<PreviousBatch>, outcome: 
     }
 }
 
+/// Checks the rejection of the retry of a producer's oldest unacknowledged batch. While the leader has the `previous` batch,
+/// the retried one is either next in sequence or already stored, however many batches have followed it.
+pub fn check_rejected_retry(world: &World, previous: Option<PreviousBatch>, later_count: usize, code: ErrorCode) {
+    let Some(previous) = previous.filter(|previous| is_producer_state_error(code) && previous.is_retained(world))
+    else {
+        return;
+    };
+    // The stored batch may be only in remote storage, or lost in a hole that later batches follow.
+    if !world.swarm.operations.tiering && !world.history.has_gaps(previous.key) {
+        let description = format!("the retry (with {later_count} later batches sent) of the batch");
+        report(world, previous, &description, &ProduceOutcome::Rejected(code));
+    }
+}
+
 /// Returns whether `code` concerns producer state rather than the topic or its configuration.
 fn is_producer_state_error(code: ErrorCode) -> bool {
     matches!(
