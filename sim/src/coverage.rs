@@ -177,6 +177,7 @@ coverage! {
     MirrorWriteRejected "writes to mirrored topics rejected";
     MirrorCaughtUp "copies that equaled their source after the faults";
     CompactedCopyCompared "copies compared with a source that had compaction gaps";
+    ReadDuringSwap "fetches that returned records in the middle of a slow segment swap";
     GapReported "gaps reported after deleted records";
     CompactionReported "copies reported as overtaken by compaction";
     RecreationReported "recreated source topics reported";

@@ -8,9 +8,9 @@ use klamm_io::Random;
 use klamm_io::sim::NetBehavior;
 use klamm_types::{NodeId, PartitionId};
 
-use super::eventually;
 use super::plan::{Plan, Topic};
 use super::site::Site;
+use super::{eventually, slow_swap};
 use crate::cluster::Cluster;
 use crate::coverage::Coverage;
 use crate::durability::StopKind;
@@ -29,6 +29,14 @@ pub(super) async fn run(plan: &Plan, source: &mut Nodes<'_>, destination: &mut N
     let until_ms = site.world.verdict.now_ms() + plan.duration.as_millis() as u64;
     site.simulation.net.set_behavior(plan.source.net.behaviour());
     let between = disconnect_clusters(site, source.addresses(), destination.addresses(), until_ms);
+    let nodes = source.cluster.nodes.iter();
+    let disks = Vec::from_iter(nodes.map(|node| (node.id(), node.disk().clone())));
+    let swap = async {
+        match plan.slow_swap {
+            Some(swap) => slow_swap::run(site, swap, &disks, until_ms).await,
+            None => Ok(()),
+        }
+    };
     let at_source = async {
         if plan.topics.contains(&Topic::Unclean) {
             let window = async || {
@@ -40,12 +48,13 @@ pub(super) async fn run(plan: &Plan, source: &mut Nodes<'_>, destination: &mut N
         source.inject_until(until_ms).await;
         anyhow::Ok(())
     };
-    tokio::join!(
+    let (injected, (), (), swapped) = tokio::join!(
         Box::pin(at_source),
         Box::pin(destination.inject_until(until_ms)),
-        between
-    )
-    .0?;
+        between,
+        Box::pin(swap)
+    );
+    injected.and(swapped)?;
     site.world.verdict.trace(|| "the faults stop".to_owned());
     site.simulation.net.set_behavior(NetBehavior::default());
     source.wait_until_in_sync().await?;

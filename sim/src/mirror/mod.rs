@@ -12,6 +12,7 @@ mod plan;
 #[cfg(test)]
 mod scenarios;
 mod site;
+mod slow_swap;
 mod snapshot;
 mod topic_client;
 

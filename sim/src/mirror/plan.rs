@@ -17,10 +17,19 @@ pub struct Plan {
     pub has_unrelated_transaction: bool,
     /// Whether the mirror names its topics and groups. Compiling the default patterns takes about a tenth of a run's CPU time.
     pub lists_names: bool,
+    pub slow_swap: Option<SlowSwap>,
     /// The time during which new faults start.
     pub duration: Duration,
     pub source: Swarm,
     pub destination: Swarm,
+}
+
+/// A slow segment swap at the source.
+#[derive(Clone, Copy, Debug)]
+pub struct SlowSwap {
+    pub topic: Topic,
+    /// The duration of each rename and directory sync. A swap has about 15 of them.
+    pub step_delay: Duration,
 }
 
 /// The topics, each named after the events that it gets at the source.
@@ -65,8 +74,15 @@ impl Plan {
         } else {
             1
         };
+        let topics = vec![Topic::Stable, choose(&random, &[Topic::Late, Topic::Compacted]), lossy];
+        let swapped = topics.iter().find(|topic| topic.is_compacted());
+        let step_ms = choose(&random.fork("slow swap"), &[None, Some(40), Some(200), Some(800)]);
         Self {
-            topics: vec![Topic::Stable, choose(&random, &[Topic::Late, Topic::Compacted]), lossy],
+            slow_swap: swapped.zip(step_ms).map(|(topic, step_ms)| SlowSwap {
+                topic: *topic,
+                step_delay: Duration::from_millis(step_ms),
+            }),
+            topics,
             follows_log_start: random.one_in(3),
             quota: choose(&random.fork("quota"), &[None, None, Some(3000), Some(10_000)]),
             has_unrelated_transaction: random.fork("unrelated").one_in(2),
