@@ -100,7 +100,14 @@ const ALL_RELEASES: &[Release] = &[
 const SAMPLED_RELEASES: &[Release] = &[(3, 9), (4, 1), (4, 3), (4, 4)];
 
 const MIRRORING_TOOLS: &[Tool] = &[ApacheKafka, ConfluentKafka, FranzGo];
-const HICCUP_TOOLS: &[Tool] = &[JavaClients, ConfluentKafka, Sarama, Tool::KafkaGo, Tool::Wirefilter];
+const HICCUP_TOOLS: &[Tool] = &[
+    JavaClients,
+    ConfluentKafka,
+    FranzGo,
+    Sarama,
+    Tool::KafkaGo,
+    Tool::Wirefilter,
+];
 
 pub(crate) const CASES: &[Case] = &[
     scenario("kcat", &[Kcat]),

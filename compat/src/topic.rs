@@ -171,6 +171,13 @@ pub(crate) fn fetch(
     bail!("no leader")
 }
 
+pub(crate) struct StoredBatch {
+    /// The epoch of the leader that appended the batch.
+    pub(crate) leader_epoch: i32,
+    /// The record keys by offset.
+    pub(crate) keys: BTreeMap<i64, Vec<u8>>,
+}
+
 /// Reads the record keys by offset, at least up to `end`.
 pub(crate) fn read_keys(
     leader: &mut Connection,
@@ -178,22 +185,31 @@ pub(crate) fn read_keys(
     partition: i32,
     end: i64,
 ) -> Result<BTreeMap<i64, Vec<u8>>> {
+    let batches = read_batches(leader, topic, partition, end)?;
+    Ok(batches.into_iter().flat_map(|batch| batch.keys).collect())
+}
+
+/// Reads the batches in log order, at least up to `end`.
+pub(crate) fn read_batches(leader: &mut Connection, topic: &str, partition: i32, end: i64) -> Result<Vec<StoredBatch>> {
     let mut next = 0;
-    let mut keys = BTreeMap::new();
+    let mut batches = Vec::new();
     while next < end {
         let from = next;
         let (bytes, ..) = fetch(leader, topic, partition, from)?;
         // A response may end with a partial batch.
         for batch in Batches::new(&bytes).map_while(Result::ok) {
+            let mut keys = BTreeMap::new();
             let mut records = batch.records(&DecompressionLimits::default())?;
             while let Some(record) = records.next_record()? {
                 keys.insert(record.offset.0, record.key.unwrap_or_default().to_vec());
             }
+            let leader_epoch = batch.leader_epoch().0;
+            batches.push(StoredBatch { leader_epoch, keys });
             next = batch.next_offset().0;
         }
         ensure!(next > from, "{topic}-{partition} has no batch at offset {from}");
     }
-    Ok(keys)
+    Ok(batches)
 }
 
 /// Returns the offsets of all records in a partition. The log start offset must be 0.

@@ -27,6 +27,10 @@ var loads = map[string]func(brokers []string, topic string){
 
 func main() {
 	log.SetFlags(0)
+	if os.Args[1] == "line-producer" {
+		produceLines(os.Args[2])
+		return
+	}
 	if os.Args[1] == "load" || os.Args[1] == "load-apart" {
 		records, err := strconv.Atoi(os.Args[3])
 		check(err)

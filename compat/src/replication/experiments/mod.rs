@@ -173,7 +173,7 @@ fn run_in_sandbox(experiment: Experiment, options: &Options) -> Result<()> {
         Experiment::FalseAlarms => false_alarms::check(directory, fault?, duration),
         Experiment::Hiccups => {
             let implementation = own.experiment_against.context("--experiment-against is missing")?;
-            hiccups::run_cells(directory, implementation, &own.experiment_cells, options.record)
+            hiccups::run_cells(directory, implementation, &own.experiment_cells, options)
         }
         Experiment::BulkLoad => bulk_load::check(directory, duration),
     }

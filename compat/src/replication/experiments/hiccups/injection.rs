@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
 
+use super::leader_moves;
 use super::matrix::{Disks, Hiccup};
 use super::memory_limit::{self, StalledProducers};
 use crate::node::{DiskFreeze, Implementation};
@@ -31,11 +32,17 @@ const DISTANCE_TIME: Duration = Duration::from_secs(35);
 /// The time in which stalled producers send their half requests, and the time for which they then stay connected.
 const STALL_START_TIME: Duration = Duration::from_secs(2);
 const STALL_TIME: Duration = Duration::from_secs(25);
+/// The numbers of elections and of restarts, with and without `--short`.
+const ELECTION_COUNT_SHORT: usize = 32;
+const ELECTION_COUNT: usize = 100;
+const RESTART_COUNT_SHORT: usize = 3;
+const RESTART_COUNT: usize = 12;
 
 /// A hiccup that is ready to be injected.
 pub(super) struct Injection {
     hiccup: Hiccup,
     pub(super) victim: i32,
+    partitions: Vec<(String, i32)>,
     delayed_links: Vec<DelayedLink>,
 }
 
@@ -51,7 +58,7 @@ pub(super) struct Incident {
 
 impl Injection {
     /// Chooses the victim, and performs the steps that must precede the clients' load.
-    pub(super) fn prepare(injector: &mut Injector, hiccup: Hiccup) -> Result<Self> {
+    pub(super) fn prepare(injector: &mut Injector, hiccup: Hiccup, partitions: &[(String, i32)]) -> Result<Self> {
         let cluster = &mut injector.cluster;
         let victim = match cluster.nodes.len() {
             1 => 1,
@@ -60,6 +67,8 @@ impl Injection {
         let mut delayed_links = Vec::new();
         if hiccup == Hiccup::ShortPauses {
             BulkLoad::create_topic(cluster)?;
+        } else if hiccup == Hiccup::Elections {
+            leader_moves::assign_partitions(cluster, partitions, victim)?;
         } else if hiccup == Hiccup::DistantReplica {
             // The node restarts at its distance, because a delay that rises on established connections is a different fault.
             cluster.node_mut(victim)?.stop()?;
@@ -71,14 +80,16 @@ impl Injection {
         Ok(Self {
             hiccup,
             victim,
+            partitions: partitions.to_vec(),
             delayed_links,
         })
     }
 
     /// Injects the fault, and returns once it is repaired.
-    pub(super) fn run(self, injector: &mut Injector) -> Result<Incident> {
+    pub(super) fn run(self, injector: &mut Injector, is_short: bool) -> Result<Incident> {
         let cluster = &mut injector.cluster;
         let victim = self.victim;
+        let start = Instant::now();
         let incident = match self.hiccup {
             Hiccup::Freeze(disks, length) => {
                 let _frozen = freeze(cluster, victim, disks)?;
@@ -96,6 +107,16 @@ impl Injection {
             Hiccup::LongPause => pause(cluster, victim, LONG_PAUSE)?,
             Hiccup::DistantReplica => Incident::wait(DISTANCE_TIME),
             Hiccup::StalledProducers => stall_producers(cluster, victim)?,
+            Hiccup::Elections => {
+                let count = if is_short { ELECTION_COUNT_SHORT } else { ELECTION_COUNT };
+                leader_moves::elect_during_pauses(cluster, &self.partitions, victim, count)?;
+                Incident::since(start)
+            }
+            Hiccup::RollingRestarts => {
+                let count = if is_short { RESTART_COUNT_SHORT } else { RESTART_COUNT };
+                leader_moves::restart_nodes(cluster, &self.partitions, count)?;
+                Incident::since(start)
+            }
         };
         for link in self.delayed_links {
             link.remove(&injector.network)?;

@@ -4,11 +4,14 @@ use std::fmt;
 use std::time::Duration;
 
 use self::Disks::{AllData, VictimData, VictimDataAndMetadata};
-use self::Hiccup::{DistantReplica, Freeze, FreezeAndKill, LongPause, SaturatedDisk, ShortPauses, StalledProducers};
+use self::Hiccup::{
+    DistantReplica, Elections, Freeze, FreezeAndKill, LongPause, RollingRestarts, SaturatedDisk, ShortPauses,
+    StalledProducers,
+};
 use self::Layout::{OneNode, ThreeNodes};
 
 /// All cells. A cell that restarts a node comes last, because the cells of a layout can share a cluster.
-pub(super) const CELLS: [Cell; 17] = [
+pub(super) const CELLS: [Cell; 19] = [
     Cell::new(OneNode, Freeze(VictimData, SHORT_FREEZE)),
     Cell::new(OneNode, Freeze(VictimData, LONG_FREEZE)),
     Cell::new(OneNode, Freeze(VictimDataAndMetadata, SHORT_FREEZE)),
@@ -24,15 +27,19 @@ pub(super) const CELLS: [Cell; 17] = [
     Cell::new(ThreeNodes, ShortPauses),
     Cell::new(ThreeNodes, LongPause),
     Cell::new(ThreeNodes, StalledProducers),
+    Cell::new(ThreeNodes, Elections),
     Cell::new(ThreeNodes, DistantReplica),
+    Cell::new(ThreeNodes, RollingRestarts),
     Cell::new(ThreeNodes, FreezeAndKill),
 ];
 
 /// The cells of a run with `--short`.
-pub(super) const SHORT_CELLS: [Cell; 4] = [
+pub(super) const SHORT_CELLS: [Cell; 6] = [
     Cell::new(OneNode, Freeze(VictimDataAndMetadata, SHORT_FREEZE)),
     Cell::new(OneNode, ShortPauses),
     Cell::new(ThreeNodes, LongPause),
+    Cell::new(ThreeNodes, Elections),
+    Cell::new(ThreeNodes, RollingRestarts),
     Cell::new(ThreeNodes, FreezeAndKill),
 ];
 
@@ -48,7 +55,7 @@ pub(super) enum Layout {
     ThreeNodes,
 }
 
-/// A temporary fault. Its victim is the leader of a partition and, among three nodes, not the active controller.
+/// A temporary fault. Among three nodes, its victim is not the active controller. Except in `Elections`, it leads a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Hiccup {
     /// Writes to these disks block for this time.
@@ -65,6 +72,10 @@ pub(super) enum Hiccup {
     DistantReplica,
     /// The nodes have a memory limit, and many connections to the victim stall in the middle of a large request.
     StalledProducers,
+    /// Preferred elections move some partitions while the victim, a follower, is stopped for 0.3 s.
+    Elections,
+    /// All nodes restart in turn, and become the preferred leaders again.
+    RollingRestarts,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,6 +95,8 @@ pub(super) enum Reaction {
     ShrinkIsr,
     /// The victim may also be replaced as a leader.
     ReplaceLeader,
+    /// Any node may be replaced as a leader and leave ISRs.
+    ReplaceAll,
 }
 
 impl Cell {
@@ -96,6 +109,7 @@ impl Cell {
             (OneNode, _) | (_, Freeze(AllData, _) | DistantReplica | StalledProducers) => Reaction::Wait,
             (_, Freeze(_, SHORT_FREEZE) | SaturatedDisk | ShortPauses) => Reaction::ShrinkIsr,
             (_, Freeze(..) | FreezeAndKill | LongPause) => Reaction::ReplaceLeader,
+            (_, Elections | RollingRestarts) => Reaction::ReplaceAll,
         }
     }
 }
@@ -122,6 +136,11 @@ impl Hiccup {
     pub(super) fn requires_progress(self) -> bool {
         matches!(self, DistantReplica | StalledProducers)
     }
+
+    /// Returns whether an operator requests the leader changes, so that every replaced leader can still respond to its clients.
+    pub(super) fn is_planned(self) -> bool {
+        matches!(self, Elections | RollingRestarts)
+    }
 }
 
 impl fmt::Display for Cell {
@@ -140,6 +159,8 @@ impl fmt::Display for Cell {
             LongPause => f.write_str("long-pause"),
             DistantReplica => f.write_str("distant-replica"),
             StalledProducers => f.write_str("stalled-producers"),
+            Elections => f.write_str("elections"),
+            RollingRestarts => f.write_str("rolling-restarts"),
         }
     }
 }

@@ -7,6 +7,7 @@
 //! new cluster.
 
 mod injection;
+mod leader_moves;
 mod matrix;
 mod memory_limit;
 mod outcome;
@@ -14,7 +15,6 @@ mod partition_changes;
 mod producers;
 mod recorded;
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 use std::{fs, thread};
@@ -25,14 +25,14 @@ use klamm_types::Timestamp;
 
 use self::injection::Injection;
 use self::matrix::{CELLS, Cell, Hiccup, Layout, SHORT_CELLS};
-use self::outcome::Outcome;
-use self::producers::{Delivery, Producers, Record};
+use self::outcome::{Copies, Location, Outcome};
+use self::producers::{Delivery, FAST_LOAD, Producers, Record, STEADY_LOAD};
 use super::injector::{Injector, preferred_replicas};
 use super::{Experiment, bulk_load, spawn_with, value_name};
 use crate::case::CaseContext;
 use crate::node::Implementation::{self, Kafka, Klamm};
 use crate::replication::cluster::ReplicatedCluster;
-use crate::topic;
+use crate::{Options, topic};
 
 /// The time with steady load before and after the fault.
 const LOAD_BEFORE: Duration = Duration::from_secs(2);
@@ -48,6 +48,7 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
         !options.record || implementation == Kafka,
         "record this case with --against kafka"
     );
+    ensure!(!options.record || !options.short, "record this case without --short");
     let cells = select(
         context.short_or_full(&SHORT_CELLS[..], &CELLS),
         &options.experiments.cells,
@@ -75,7 +76,7 @@ pub(super) fn run_cells(
     directory: &Path,
     implementation: Implementation,
     names: &[String],
-    is_recording: bool,
+    options: &Options,
 ) -> Result<()> {
     let cells = select(&CELLS, names)?;
     let has_limit = implementation == Klamm && cells.iter().any(|cell| cell.hiccup == Hiccup::StalledProducers);
@@ -89,7 +90,7 @@ pub(super) fn run_cells(
     let mut violations = Vec::new();
     for cell in cells {
         let start = Instant::now();
-        let outcome = run_cell(&mut injector, cell, directory).with_context(|| cell.to_string())?;
+        let outcome = run_cell(&mut injector, cell, directory, options.short).with_context(|| cell.to_string())?;
         fs::write(directory.join(format!("{cell}.txt")), outcome.details())?;
         let summary = outcome.summary();
         println!(
@@ -98,7 +99,7 @@ pub(super) fn run_cells(
             outcome.records.len(),
             outcome.wait_max()
         );
-        if is_recording {
+        if options.record {
             recorded::write(cell, &summary)?;
         }
         let broken = outcome.violations(&recorded::read(cell)?);
@@ -124,9 +125,9 @@ fn select(cells: &[Cell], filters: &[String]) -> Result<Vec<Cell>> {
     Ok(cells.iter().copied().filter(is_selected).collect())
 }
 
-fn run_cell(injector: &mut Injector, cell: Cell, directory: &Path) -> Result<Outcome> {
+fn run_cell(injector: &mut Injector, cell: Cell, directory: &Path, is_short: bool) -> Result<Outcome> {
     let partitions = create_topics(&injector.cluster, cell)?;
-    let injection = Injection::prepare(injector, cell.hiccup)?;
+    let injection = Injection::prepare(injector, cell.hiccup, &partitions)?;
     let victim = injection.victim;
     injector.cluster.wait_for_full_isr()?;
     injector.cluster.elect_preferred()?;
@@ -135,12 +136,17 @@ fn run_cell(injector: &mut Injector, cell: Cell, directory: &Path) -> Result<Out
         injector.cluster.high_watermark(name, (*partition).into())?;
     }
     let metadata_start = partition_changes::end_offset(&mut injector.cluster)?;
-    let mut producers = Producers::start(directory, &injector.cluster.bootstrap().join(","), &partitions)?;
+    let load = if cell.hiccup.is_planned() {
+        FAST_LOAD
+    } else {
+        STEADY_LOAD
+    };
+    let mut producers = Producers::start(directory, &injector.cluster.bootstrap().join(","), &partitions, load)?;
     thread::sleep(LOAD_BEFORE);
-    let incident = injection.run(injector)?;
+    let incident = injection.run(injector, is_short)?;
     thread::sleep(LOAD_AFTER);
     let records = producers.finish()?;
-    let copies = count_settled_copies(&mut injector.cluster, &partitions, &records)?;
+    let copies = find_settled_copies(&mut injector.cluster, &partitions, &records)?;
     Ok(Outcome {
         cell,
         victim,
@@ -153,7 +159,11 @@ fn run_cell(injector: &mut Injector, cell: Cell, directory: &Path) -> Result<Out
 
 /// Creates a topic `CELL.min-isr-N` for each minimum of the layout, and returns their partitions.
 fn create_topics(cluster: &ReplicatedCluster, cell: Cell) -> Result<Vec<(String, i32)>> {
-    let replicas = preferred_replicas(cluster);
+    let mut replicas = preferred_replicas(cluster);
+    if cell.hiccup == Hiccup::Elections {
+        // With few partitions, a Java producer's five requests in flight contain several batches of each.
+        replicas.truncate(2);
+    }
     let mut partitions = Vec::new();
     for minimum in cell.layout.min_insync_replicas() {
         let topic = format!("{cell}.min-isr-{minimum}");
@@ -163,15 +173,15 @@ fn create_topics(cluster: &ReplicatedCluster, cell: Cell) -> Result<Vec<(String,
     Ok(partitions)
 }
 
-/// Counts the copies again while missing records still arrive, because `acks=0` requests can wait in a broker's sockets.
-fn count_settled_copies(
+/// Reads the topics again while missing records still arrive, because `acks=0` requests can wait in a broker's sockets.
+fn find_settled_copies(
     cluster: &mut ReplicatedCluster,
     partitions: &[(String, i32)],
     records: &[Record],
-) -> Result<BTreeMap<String, usize>> {
+) -> Result<Copies> {
     let mut previous = None;
     loop {
-        let copies = count_copies(cluster, partitions)?;
+        let copies = find_copies(cluster, partitions)?;
         let is_missing = |record: &&Record| {
             matches!(record.delivery, Delivery::Acknowledged(_)) && !copies.contains_key(&record.key)
         };
@@ -184,22 +194,37 @@ fn count_settled_copies(
     }
 }
 
-/// Returns the number of stored records by key.
-fn count_copies(cluster: &mut ReplicatedCluster, partitions: &[(String, i32)]) -> Result<BTreeMap<String, usize>> {
-    let mut copies = BTreeMap::new();
+fn find_copies(cluster: &mut ReplicatedCluster, partitions: &[(String, i32)]) -> Result<Copies> {
+    let mut copies = Copies::new();
     for (name, partition) in partitions {
-        let mut keys = BTreeMap::new();
+        let mut stored = Vec::new();
+        let end = wait_for_replication(cluster, name, *partition)?;
         cluster.wait_for(&format!("the records of {name}-{partition}"), |cluster| {
             let mut leader = cluster.leader(name, (*partition).into())?.connect()?;
-            // Once this `acks=all` write is acknowledged, all earlier records are below the high watermark.
-            let last = batches::keyless(Timestamp(UNIX_EPOCH.elapsed()?.as_millis().try_into()?), b"end");
-            let (end, _) = topic::produce(&mut leader, name, *partition, last)?;
-            keys = topic::read_keys(&mut leader, name, *partition, end)?;
+            stored = topic::read_batches(&mut leader, name, *partition, end)?;
             Ok(true)
         })?;
-        for key in keys.into_values() {
-            *copies.entry(String::from_utf8(key)?).or_default() += 1;
+        for (batch_index, batch) in stored.into_iter().enumerate() {
+            let location = Location {
+                leader_epoch: batch.leader_epoch,
+                batch_index,
+            };
+            for key in batch.keys.into_values() {
+                copies.entry(String::from_utf8(key)?).or_default().push(location);
+            }
         }
     }
     Ok(copies)
+}
+
+/// Writes a record with `acks=all` and returns its offset. All earlier records are then below the high watermark.
+fn wait_for_replication(cluster: &mut ReplicatedCluster, name: &str, partition: i32) -> Result<i64> {
+    let mut end = 0;
+    cluster.wait_for(&format!("a write to {name}-{partition}"), |cluster| {
+        let mut leader = cluster.leader(name, partition.into())?.connect()?;
+        let last = batches::keyless(Timestamp(UNIX_EPOCH.elapsed()?.as_millis().try_into()?), b"end");
+        (end, _) = topic::produce(&mut leader, name, partition, last)?;
+        Ok(true)
+    })?;
+    Ok(end)
 }

@@ -14,8 +14,18 @@ pub(super) struct Outcome {
     pub(super) incident: Incident,
     pub(super) changes: Vec<PartitionChange>,
     pub(super) records: Vec<Record>,
-    /// The number of stored copies by record key.
-    pub(super) copies: BTreeMap<String, usize>,
+    pub(super) copies: Copies,
+}
+
+/// The stored copies of each record key, in log order.
+pub(super) type Copies = BTreeMap<String, Vec<Location>>;
+
+/// The batch that contains a copy of a record.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Location {
+    pub(super) leader_epoch: i32,
+    /// The position among the batches of the partition.
+    pub(super) batch_index: usize,
 }
 
 /// The numbers of affected records. A key names the topic, the client and the anomaly, as in `min-isr-1 sarama lost`.
@@ -96,7 +106,7 @@ impl Outcome {
                 Delivery::Failed(time, error) => format!("failed {:.3} ({error})", seconds(*time)),
             };
             lines.push(format!(
-                "{key} {topic}-{partition} sent {:.3} {result} copies {}",
+                "{key} {topic}-{partition} sent {:.3} {result} copies {:?}",
                 seconds(record.sent_at),
                 self.copies_of(record)
             ));
@@ -107,14 +117,15 @@ impl Outcome {
     /// Returns the broken rules. `kafka` is Apache Kafka's [`Self::summary`] of the same cell.
     pub(super) fn violations(&self, kafka: &str) -> Vec<String> {
         let mut violations = [self.incident.violations.clone(), self.check_reaction()].concat();
-        if self.has_leader_change() {
+        let in_kafka = parse_counts(kafka);
+        if self.cell.hiccup.is_planned() {
+            violations.extend(self.check_planned_changes(&in_kafka));
+        } else if self.has_leader_change() {
             let counts = self.count(|record, anomaly| !self.is_cost_of_failover(record, anomaly));
             violations.extend(describe("the leader change does not justify", &counts));
         } else {
-            let in_kafka = kafka.split(SEPARATOR).filter_map(|part| part.rsplit_once(' '));
-            let in_kafka: BTreeSet<&str> = in_kafka.map(|(name, _)| name).collect();
             let mut counts = self.count(|_, _| true);
-            counts.retain(|name, _| !in_kafka.contains(name.as_str()));
+            counts.retain(|name, _| !in_kafka.contains_key(name));
             violations.extend(describe("Apache Kafka does not show", &counts));
         }
         if self.cell.hiccup.requires_progress() {
@@ -133,7 +144,7 @@ impl Outcome {
         if permitted >= Reaction::ShrinkIsr {
             removed.remove(&self.victim);
         }
-        if !removed.is_empty() {
+        if !removed.is_empty() && permitted < Reaction::ReplaceAll {
             violations.push(format!(
                 "nodes {removed:?} left an ISR, although the fault does not justify it"
             ));
@@ -160,6 +171,49 @@ impl Outcome {
         (!blocked.is_empty()).then(|| format!("a partition acknowledged no record of {blocked:?} during the fault"))
     }
 
+    /// Checks that planned leader changes cost no more than in Apache Kafka.
+    fn check_planned_changes(&self, in_kafka: &Counts) -> Vec<String> {
+        let forbidden = self.count(|record, anomaly| match record.client.acks {
+            Acks::AllIdempotent => true,
+            Acks::All => anomaly != Anomaly::Duplicated,
+            Acks::Leader | Acks::None => false,
+        });
+        let mut excessive =
+            self.count(|record, anomaly| record.client.acks == Acks::Leader && anomaly != Anomaly::Duplicated);
+        excessive.retain(|name, count| {
+            let kafka_count = in_kafka.get(name).copied().unwrap_or_default();
+            *count > TOLERATED_COUNT_MIN.max(KAFKA_COUNT_FACTOR * kafka_count)
+        });
+        let violations = [
+            describe("a planned leader change does not justify", &forbidden),
+            describe("Apache Kafka shows far fewer", &excessive),
+            describe(
+                "several batches of one leader epoch are stored again",
+                &self.count_repeated_batches(),
+            ),
+        ];
+        violations.into_iter().flatten().collect()
+    }
+
+    /// Counts, by client, the leader epochs with more than one batch whose records are stored again later.
+    ///
+    /// Apache Kafka handles one request of a connection at a time, so a replaced leader has appended at most one batch that the
+    /// client retries. The rule counts batches, because the number of records in a batch depends on timing.
+    fn count_repeated_batches(&self) -> Counts {
+        let mut repeated: BTreeMap<_, BTreeSet<usize>> = BTreeMap::new();
+        for record in &self.records {
+            for copy in self.copies_of(record).iter().rev().skip(1) {
+                let epoch = (record.client.name, &record.topic, record.partition, copy.leader_epoch);
+                repeated.entry(epoch).or_default().insert(copy.batch_index);
+            }
+        }
+        let mut counts = Counts::new();
+        for ((client, ..), _) in repeated.iter().filter(|(_, batches)| batches.len() > 1) {
+            *counts.entry(format!("{client} epochs")).or_default() += 1;
+        }
+        counts
+    }
+
     /// Returns whether a leader change may cause the anomaly.
     ///
     /// A new leader can lack an `acks=1` record that was sent before the fault took effect. Any later record can only have been
@@ -182,7 +236,7 @@ impl Outcome {
         let mut counts = Counts::new();
         for record in &self.records {
             let is_acknowledged = matches!(record.delivery, Delivery::Acknowledged(_));
-            let copies = self.copies_of(record);
+            let copies = self.copies_of(record).len();
             for (anomaly, name, occurs) in [
                 (Anomaly::Failed, "failed", !is_acknowledged),
                 (Anomaly::Lost, "lost", is_acknowledged && copies == 0),
@@ -202,8 +256,8 @@ impl Outcome {
         counts
     }
 
-    fn copies_of(&self, record: &Record) -> usize {
-        self.copies.get(&record.key).copied().unwrap_or_default()
+    fn copies_of(&self, record: &Record) -> &[Location] {
+        self.copies.get(&record.key).map_or(&[], Vec::as_slice)
     }
 
     fn has_leader_change(&self) -> bool {
@@ -218,18 +272,31 @@ impl Outcome {
     }
 }
 
+/// Returns the counts in an [`Outcome::summary`].
+fn parse_counts(summary: &str) -> Counts {
+    let parts = summary.split(SEPARATOR).filter_map(|part| part.rsplit_once(' '));
+    parts
+        .filter_map(|(name, count)| Some((name.to_owned(), count.parse().ok()?)))
+        .collect()
+}
+
 fn describe(rule: &str, counts: &Counts) -> Option<String> {
     let parts: Vec<String> = counts.iter().map(|(name, count)| format!("{name} {count}")).collect();
     (!parts.is_empty()).then(|| format!("{rule}: {}", parts.join(SEPARATOR)))
 }
 
 const SEPARATOR: &str = "; ";
+/// The tolerated multiple of Apache Kafka's failed and lost `acks=1` records. These counts depend on the time that a leader needs
+/// to learn of its replacement, which varies with the machine's load.
+const KAFKA_COUNT_FACTOR: usize = 3;
+/// The tolerated count of an anomaly that is so rare that Apache Kafka's recorded run can lack it.
+const TOLERATED_COUNT_MIN: usize = 10;
 const KILL_TIME_MAX: Duration = Duration::from_secs(3);
 
 #[cfg(test)]
 mod tests {
     use super::super::matrix::CELLS;
-    use super::super::producers::CLIENTS;
+    use super::super::producers::STEADY_LOAD;
     use super::*;
 
     const VICTIM: i32 = 1;
@@ -247,13 +314,17 @@ mod tests {
             out_of_sync: vec![node],
         });
         let record = Record {
-            client: CLIENTS.into_iter().find(|known| known.name == client).unwrap(),
+            client: *STEADY_LOAD.clients.iter().find(|known| known.name == client).unwrap(),
             key: "key".to_owned(),
             topic: "cell.min-isr-1".to_owned(),
             partition: 0,
             sent_at: at(sent_s),
             delivery: Delivery::Acknowledged(at(sent_s + 1)),
         };
+        let copies = (0..).zip(0..copies).map(|(leader_epoch, batch_index)| Location {
+            leader_epoch,
+            batch_index,
+        });
         Outcome {
             cell: CELLS
                 .into_iter()
@@ -267,7 +338,7 @@ mod tests {
             },
             changes: changes.into_iter().collect(),
             records: vec![record],
-            copies: BTreeMap::from([("key".to_owned(), copies)]),
+            copies: BTreeMap::from([("key".to_owned(), copies.collect())]),
         }
     }
 
@@ -288,6 +359,11 @@ mod tests {
             ("short-pauses", failover, "java", 11, 1, false),
             ("short-pauses", Some((false, VICTIM)), "java", 11, 1, true),
             ("distant-replica", Some((false, VICTIM)), "java", 11, 1, false),
+            ("elections", failover, "librdkafka", 11, 3, true),
+            ("elections", failover, "librdkafka", 11, 0, false),
+            ("elections", failover, "java", 11, 2, false),
+            ("elections", failover, "sarama", 11, 0, true),
+            ("rolling-restarts", Some((true, 2)), "java", 11, 1, true),
             ("stalled-producers", None, "java", 11, 1, true),
             ("stalled-producers", None, "java", 14, 1, false),
         ] {
@@ -307,5 +383,37 @@ mod tests {
         assert_eq!(kafka, format!("{CLEAN}; min-isr-1 sarama duplicated 1"));
         assert!(duplicate("sarama").violations(&kafka).is_empty());
         assert!(!duplicate("librdkafka").violations(&kafka).is_empty());
+    }
+
+    #[test]
+    fn a_planned_leader_change_costs_no_more_than_in_kafka() {
+        // Each record is a list of its copies, each with a leader epoch and a batch index.
+        type Records<'a> = &'a [&'a [(i32, usize)]];
+        let kafka = format!("{CLEAN}; min-isr-1 sarama lost 4");
+        let lost: &[(i32, usize)] = &[];
+        let cases: [(&str, Records<'_>, bool); 5] = [
+            ("librdkafka", &[&[(0, 0), (1, 2)], &[(0, 0), (1, 3)]], true),
+            ("librdkafka", &[&[(0, 0), (1, 2)], &[(1, 3), (2, 4)]], true),
+            ("librdkafka", &[&[(0, 0), (1, 2)], &[(0, 1), (1, 2)]], false),
+            ("sarama", &[lost; 12], true),
+            ("sarama", &[lost; 13], false),
+        ];
+        for (client, records, expected) in cases {
+            let mut outcome = outcome("elections", Some((true, VICTIM)), client, 11, 1);
+            let template = outcome.records.remove(0);
+            for (number, copies) in records.iter().enumerate() {
+                let key = number.to_string();
+                let copies = copies.iter().map(|&(leader_epoch, batch_index)| Location {
+                    leader_epoch,
+                    batch_index,
+                });
+                outcome.copies.insert(key.clone(), copies.collect());
+                outcome.records.push(Record {
+                    key,
+                    ..template.clone()
+                });
+            }
+            assert_eq!(outcome.violations(&kafka).is_empty(), expected, "{client} {records:?}");
+        }
     }
 }

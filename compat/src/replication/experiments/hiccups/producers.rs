@@ -18,25 +18,50 @@ use klamm_testkit::{Process, wait_while};
 use crate::external_tools;
 use crate::replication::experiments::workers::Workers;
 
-pub(super) const CLIENTS: [Client; 7] = [
-    Client::new("java", Acks::AllIdempotent, JAVA, &[]),
-    Client::new("java-acks-0", Acks::None, JAVA, &["acks=0"]),
-    Client::new("java-no-retries", Acks::All, JAVA, &["retries=0"]),
-    Client::new("librdkafka", Acks::All, LIBRDKAFKA, &[]),
-    Client::new("librdkafka-acks-1", Acks::Leader, LIBRDKAFKA, &["acks=1"]),
-    Client::new("sarama", Acks::Leader, &["sarama", "line-producer"], &[]),
-    Client::new("kafka-go", Acks::None, &["kafka-go"], &[]),
-];
+/// All kinds of acknowledgements and retries. Together, the clients send about 250 kB per second.
+pub(super) const STEADY_LOAD: Load = Load {
+    clients: &[
+        DEFAULT_JAVA,
+        Client::new("java-acks-0", Acks::None, JAVA, &["acks=0"]),
+        Client::new("java-no-retries", Acks::All, JAVA, &["retries=0"]),
+        DEFAULT_LIBRDKAFKA,
+        Client::new("librdkafka-acks-1", Acks::Leader, LIBRDKAFKA, &["acks=1"]),
+        DEFAULT_SARAMA,
+        Client::new("kafka-go", Acks::None, &["kafka-go"], &[]),
+    ],
+    send_interval: Duration::from_millis(28),
+    value_bytes: 1000,
+    pending_count_max: usize::MAX,
+};
+/// Default clients that write quickly enough to have many requests in flight when a leader changes.
+pub(super) const FAST_LOAD: Load = Load {
+    clients: &[DEFAULT_JAVA, DEFAULT_LIBRDKAFKA, DEFAULT_FRANZ_GO, DEFAULT_SARAMA],
+    send_interval: Duration::from_millis(4),
+    value_bytes: 100,
+    // librdkafka sends a request for each record. Without a limit, they queue up at a busy broker until they time out.
+    pending_count_max: 250,
+};
+const DEFAULT_JAVA: Client = Client::new("java", Acks::AllIdempotent, JAVA, &[]);
+const DEFAULT_LIBRDKAFKA: Client = Client::new("librdkafka", Acks::All, LIBRDKAFKA, &[]);
+const DEFAULT_FRANZ_GO: Client = Client::new("franz-go", Acks::AllIdempotent, &["franz-go", "line-producer"], &[]);
+const DEFAULT_SARAMA: Client = Client::new("sarama", Acks::Leader, &["sarama", "line-producer"], &[]);
 const JAVA: &[&str] = &["java-client", "LineProducer"];
 const LIBRDKAFKA: &[&str] = &["confluent-kafka-python", "-B", "-m", "line_producer"];
 
-/// Together, the clients send about 250 kB per second.
-const SEND_INTERVAL: Duration = Duration::from_millis(28);
-const VALUE_BYTES: usize = 1000;
 /// The time to wait for outstanding results. It exceeds the delivery timeout of the Java producer.
 const RESULT_TIMEOUT: Duration = Duration::from_secs(150);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const WARM_UP_ROUNDS_MAX: usize = 20;
+
+/// The clients of a cell, and the records that each of them sends.
+#[derive(Clone, Copy)]
+pub(super) struct Load {
+    pub(super) clients: &'static [Client],
+    send_interval: Duration,
+    value_bytes: usize,
+    /// A client receives no record while the one that was sent this many records earlier has no result.
+    pending_count_max: usize,
+}
 
 /// A client library with its settings.
 #[derive(Clone, Copy, Debug)]
@@ -75,7 +100,7 @@ pub(super) enum Delivery {
     Failed(Instant, String),
 }
 
-/// One running program for each of [`CLIENTS`].
+/// One running program for each client of a [`Load`].
 pub(super) struct Producers {
     /// The processes are dropped first, which unblocks a worker that writes to a full pipe.
     processes: Vec<Process>,
@@ -89,6 +114,7 @@ struct Producer {
     client: Client,
     /// The topics and partitions, which receive records in turn.
     partitions: Vec<(String, i32)>,
+    value_bytes: usize,
     input: Mutex<ChildStdin>,
     /// The records by the number at the end of their key.
     records: Mutex<Vec<Record>>,
@@ -111,16 +137,16 @@ impl Client {
 }
 
 impl Producers {
-    /// Starts the clients, waits until each has written to every partition, and starts the steady load. A client's error
+    /// Starts the clients, waits until each has written to every partition, and starts the load. A client's error
     /// output goes to `NAME.log` in `directory`.
-    pub(super) fn start(directory: &Path, bootstrap: &str, partitions: &[(String, i32)]) -> Result<Self> {
+    pub(super) fn start(directory: &Path, bootstrap: &str, partitions: &[(String, i32)], load: Load) -> Result<Self> {
         let mut all = Self {
             processes: Vec::new(),
             workers: Workers::default(),
             producers: Vec::new(),
             warm_up_count: 0,
         };
-        for client in CLIENTS {
+        for &client in load.clients {
             let mut command = Command::new(external_tools::commands().join(client.command[0]));
             command.args(&client.command[1..]).arg(bootstrap).args(client.settings);
             command.stderr(File::create(directory.join(format!("{}.log", client.name)))?);
@@ -129,6 +155,7 @@ impl Producers {
             let producer = Arc::new(Producer {
                 client,
                 partitions: partitions.to_vec(),
+                value_bytes: load.value_bytes,
                 input: Mutex::new(process.stdin.take().context("stdin")?),
                 records: Mutex::default(),
             });
@@ -139,7 +166,10 @@ impl Producers {
         all.warm_up(partitions.len())?;
         for producer in all.producers.iter().map(Arc::clone) {
             all.workers.repeat(move || {
-                thread::sleep(SEND_INTERVAL);
+                thread::sleep(load.send_interval);
+                if producer.is_backlogged(load.pending_count_max) {
+                    return Ok(());
+                }
                 producer.send()
             });
         }
@@ -200,11 +230,17 @@ impl Producers {
 }
 
 impl Producer {
+    fn is_backlogged(&self, pending_count_max: usize) -> bool {
+        let records = lock(&self.records);
+        let oldest = records.len().checked_sub(pending_count_max);
+        oldest.is_some_and(|number| records[number].delivery == Delivery::Pending)
+    }
+
     fn send(&self) -> Result<()> {
         let mut records = lock(&self.records);
         let (topic, partition) = self.partitions[records.len() % self.partitions.len()].clone();
         let key = format!("{}:{}", self.client.name, records.len());
-        let line = format!("{topic} {partition} {key} {VALUE_BYTES}\n");
+        let line = format!("{topic} {partition} {key} {}\n", self.value_bytes);
         records.push(Record {
             client: self.client,
             key,
