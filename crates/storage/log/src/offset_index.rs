@@ -73,6 +73,11 @@ impl OffsetIndex {
         self.get(dir, count)
     }
 
+    /// Returns the last entry whose batch starts at or before `position`.
+    pub(crate) fn last_before_position(&self, dir: &PartitionDir, position: u32) -> Result<Option<OffsetPosition>> {
+        Ok(self.search(dir, |entry| entry.position <= position)?.1)
+    }
+
     /// Drops the entries of batches that end at `offset` or after.
     pub(crate) fn truncate_to(&mut self, dir: &PartitionDir, offset: Offset) -> Result<()> {
         let (count, _) = self.search(dir, |entry| entry.offset < offset)?;

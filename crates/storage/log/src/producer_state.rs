@@ -252,5 +252,5 @@ const NO_BATCH: BatchMetadata = BatchMetadata {
 
 const _: () = assert!(
     size_of::<ProducerState>() <= 64,
-    "docs/operating/sizing.md states this size"
+    "the memory per producer in the manual's page on sizing depends on this size"
 );

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use hashbrown::HashMap;
+use klamm_records::BatchHeader;
 use klamm_types::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
 use crate::lazy_box::initial_value;
@@ -169,6 +170,17 @@ impl ProducerStates {
         if !self.unreplicated.is_empty() {
             self.unreplicated.retain(|_, marker| *marker >= offset);
         }
+    }
+
+    /// Returns the offset of the producer's oldest listed batch, if a client's batch precedes that one in the same epoch. An
+    /// append then reads the log before this offset.
+    pub fn retry_search_end(&self, batch: &BatchHeader) -> Option<Offset> {
+        let state = self.get(batch.producer_id())?;
+        let oldest = state.batches().next()?;
+        // Sequence numbers wrap, so the half of them before the oldest batch counts as earlier.
+        let distance = oldest.base_sequence().plus(batch.last_sequence().0.saturating_neg());
+        let is_earlier = state.producer_epoch == batch.producer_epoch() && (1..i32::MAX / 2).contains(&distance.0);
+        is_earlier.then(|| oldest.first_offset())
     }
 
     /// Removes the expired producers, and the older batches of those that have appended nothing for `idle_ms`.

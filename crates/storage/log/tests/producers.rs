@@ -8,7 +8,7 @@ use klamm_builders::batches;
 use klamm_io::sim::{DiskOp, Fault, FaultKind};
 use klamm_log::TruncationReason::LeaderEnd;
 use klamm_log::{AppendOrigin, LeaderAppend, LogConfig, LogError, OpenState};
-use klamm_records::BatchHeader;
+use klamm_records::{BatchHeader, TimestampType};
 use klamm_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 
 #[test]
@@ -199,6 +199,39 @@ fn a_retry_is_recognized_after_any_number_of_later_batches() {
     }
     // A client that reuses a sequence number for other records must not get an acknowledgement that Kafka would not give.
     let other = fixture.append(&mut batch(2, 0, 0, NOW.plus_ms(1), false));
+    assert!(matches!(other, Err(LogError::OutOfOrderSequence(_))), "{other:?}");
+}
+
+#[test]
+fn a_retry_is_recognized_wherever_the_searched_range_starts() {
+    for filler_count in 9..14 {
+        let mut fixture = Fixture::new(LogConfig {
+            segment_bytes: 4 << 20,
+            ..LogConfig::default()
+        });
+        for _ in 0..filler_count {
+            fixture
+                .append(&mut batches::keyed(NOW, b"key", &vec![0; 1_000_000]))
+                .unwrap();
+        }
+        for number in 0..6 {
+            fixture.append(&mut batch(1, 0, 2 * number, NOW, false)).unwrap();
+        }
+        let retry = fixture.append(&mut batch(1, 0, 0, NOW, false));
+        assert!(retry.is_ok_and(|retry| retry.is_duplicate), "{filler_count}");
+    }
+}
+
+#[test]
+fn other_records_of_the_same_size_are_no_retry_with_log_append_time() {
+    let mut config = config();
+    config.rules.timestamp_type = TimestampType::LogAppendTime;
+    let mut fixture = Fixture::new(config);
+    for number in 0..6 {
+        fixture.append(&mut batch(1, 0, 2 * number, NOW, false)).unwrap();
+    }
+    fixture.clock.advance(Duration::from_millis(1));
+    let other = fixture.append(&mut batch(1, 0, 0, NOW.plus_ms(1), false));
     assert!(matches!(other, Err(LogError::OutOfOrderSequence(_))), "{other:?}");
 }
 

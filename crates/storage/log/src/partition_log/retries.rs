@@ -4,27 +4,13 @@
 //! earlier batch is searched for in the log. Kafka rejects it, and the Java producer then reports a stored record as failed
 //! (KAFKA-9199).
 
-use klamm_records::{BatchHeader, TimestampType};
+use klamm_records::BatchHeader;
 use klamm_types::Offset;
 
 use super::{AppendInfo, PartitionLog};
 use crate::batch_reader::HeaderReader;
 use crate::error::Result;
 use crate::producer_state::BatchMetadata;
-use crate::producer_states::ProducerStates;
-
-impl ProducerStates {
-    /// Returns the offset of the producer's oldest listed batch, if a client's batch precedes that one in the same epoch. An
-    /// append then reads the log before this offset.
-    pub fn retry_search_end(&self, batch: &BatchHeader) -> Option<Offset> {
-        let state = self.get(batch.producer_id())?;
-        let oldest = state.batches().next()?;
-        // Sequence numbers wrap, so the half of them before the oldest batch counts as earlier.
-        let distance = oldest.base_sequence().plus(batch.last_sequence().0.saturating_neg());
-        let is_earlier = state.producer_epoch == batch.producer_epoch() && (1..i32::MAX / 2).contains(&distance.0);
-        is_earlier.then(|| oldest.first_offset())
-    }
-}
 
 /// Returns the offsets of the appended batch that a client's batch repeats, if there is one.
 pub(super) fn find_original(log: &PartitionLog, batch: &BatchHeader) -> Result<Option<AppendInfo>> {
@@ -66,18 +52,14 @@ fn search(log: &PartitionLog, retry: &BatchHeader, end: Offset) -> Result<Option
     Ok(None)
 }
 
-/// Compares the contents too, because some clients reuse a sequence number for other records, which Kafka rejects here.
+/// Compares the contents too, because some clients reuse a sequence number for other records, which Kafka rejects here. A
+/// checksum that covers an append time never matches, so such a retry gets Kafka's error too.
 fn is_original(stored: &BatchHeader, retry: &BatchHeader) -> bool {
     let identity = |batch: &BatchHeader| {
         let sequences = (batch.base_sequence(), batch.last_sequence());
         (batch.producer_id(), batch.producer_epoch(), sequences)
     };
-    let has_same_contents = match stored.timestamp_type() {
-        TimestampType::CreateTime => stored.crc() == retry.crc(),
-        // The checksum covers the append time.
-        TimestampType::LogAppendTime => stored.size_bytes() == retry.size_bytes(),
-    };
-    identity(stored) == identity(retry) && has_same_contents
+    identity(stored) == identity(retry) && stored.crc() == retry.crc()
 }
 
 /// This is more than a producer has in flight to one partition.

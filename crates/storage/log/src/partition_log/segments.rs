@@ -330,7 +330,7 @@ impl LogSegments {
         }
     }
 
-    /// Returns the indexed offset that is about `bytes` before `end`.
+    /// Returns the last indexed offset that is at least `bytes` before `end`, or the first offset.
     pub(super) fn offset_before(&self, dir: &PartitionDir, end: Offset, bytes: u32) -> Result<Offset> {
         let mut remaining = bytes;
         let segments = self.iter().rev();
@@ -338,9 +338,8 @@ impl LogSegments {
             let last = segment.find(dir, end - 1)?;
             let size = last.map_or(segment.size(), |last| last.position);
             if let Some(from) = size.checked_sub(remaining) {
-                let offsets = &segment.indexes(dir)?.offsets;
-                let entry = offsets.first_after_position(dir, u64::from(from))?;
-                return Ok(entry.map_or(end, |entry| entry.offset));
+                let entry = segment.indexes(dir)?.offsets.last_before_position(dir, from)?;
+                return Ok(entry.map_or(segment.base_offset(), |entry| entry.offset));
             }
             remaining -= size;
         }
