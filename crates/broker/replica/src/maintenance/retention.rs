@@ -92,18 +92,18 @@ impl Retention {
 
     pub(crate) fn expire_producers(&self, blocking: Blocking) {
         for partition in self.context.work.responsive_partitions(Work::ProducerExpiry) {
-            partition.with_log(blocking, |log| log.shrink_producers(IDLE_PRODUCER_TIME));
+            partition.with_log(blocking, |log| log.shrink_producers(Duration::MAX));
         }
     }
 
-    /// Shrinks the producer state early if the process has used half of its memory limit.
+    /// Packs the producer state, and drops the older batches of idle producers, if the process has used half of its memory limit.
     pub(crate) fn shrink_producers_if_short(&self, blocking: Blocking) {
         if !self.context.io.uses_memory_share(50) {
             return;
         }
         for partition in self.context.work.responsive_partitions(Work::ProducerExpiry) {
             if partition.inspect(|log| log.status().has_shrinkable_producers) == Some(true) {
-                partition.with_log(blocking, |log| log.shrink_producers(MEMORY_CHECK_INTERVAL));
+                partition.with_log(blocking, |log| log.shrink_producers(IDLE_PRODUCER_TIME));
             }
         }
     }

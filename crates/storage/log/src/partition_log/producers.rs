@@ -32,8 +32,11 @@ impl PartitionLog {
     /// been inactive for `idle`.
     pub fn shrink_producers(&mut self, idle: Duration) {
         let now = self.dir.env.clock.wall();
-        self.producers
-            .shrink(now, idle.as_millis() as i64, self.config.producer_id_expiration_ms);
+        self.producers.shrink(
+            now,
+            i64::try_from(idle.as_millis()).unwrap_or(i64::MAX),
+            self.config.producer_id_expiration_ms,
+        );
         self.report_producer_count();
     }
 
