@@ -5,6 +5,7 @@ use klamm_builders::requests;
 use klamm_client::{Connection, ConnectionConfig};
 use klamm_protocol::Request;
 use klamm_protocol::messages::create_acls_request::AclCreation;
+use klamm_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use klamm_protocol::messages::*;
 use klamm_types::ErrorCode;
 
@@ -87,6 +88,26 @@ fn a_topic_is_hidden_without_describe_permission() {
         create_acls(&node, vec![allow(TOPIC, "t", "*", DESCRIBE)]).await;
         assert_eq!(describe("t").await, (ErrorCode::NONE, 1 << DESCRIBE));
         assert_eq!(send_from_other_host(&node, CLIENT_PORT, &all).await.topics.len(), 1);
+    });
+}
+
+#[test]
+fn a_denied_describe_configs_request_has_the_message_of_kafka() {
+    with_node(AUTHORIZER, |node| async move {
+        deny_other_hosts(&node).await;
+        for (resource_type, message) in [(2, "Topic authorization failed."), (4, "Cluster authorization failed.")] {
+            let resource = DescribeConfigsResource {
+                resource_type,
+                resource_name: "1".to_owned(),
+                ..Default::default()
+            };
+            let request = DescribeConfigsRequest {
+                resources: vec![resource],
+                ..Default::default()
+            };
+            let response = send_from_other_host(&node, CLIENT_PORT, &request).await;
+            assert_eq!(response.results[0].error_message.as_deref(), Some(message));
+        }
     });
 }
 

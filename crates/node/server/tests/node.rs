@@ -162,13 +162,18 @@ fn registry(io: &Io, metadata: &MetadataCache) -> Registry {
     })
 }
 
+fn host_with_limit(simulation: &Simulation, memory_limit: Option<u64>) -> (SimHost, Io) {
+    let host = simulation.host("node");
+    let io = Io {
+        memory_limit,
+        ..host.io()
+    };
+    (host, io)
+}
+
 impl Node {
     async fn start(simulation: &Simulation, config: Arc<NodeConfig>, memory_limit: Option<u64>) -> Self {
-        let host = simulation.host("node");
-        let io = Io {
-            memory_limit,
-            ..host.io()
-        };
+        let (host, io) = host_with_limit(simulation, memory_limit);
         format_disk(&io, config.properties().get("controller.quorum.voters").is_none());
         let started_at = io.clock.monotonic();
         let quorum = Quorum::start(&io, quorum_config(&config)).await.unwrap();

@@ -89,8 +89,11 @@ fn describe_all(sources: &Sources<'_>, mut request: DescribeConfigsRequest) -> D
         };
         DescribeConfigsResult {
             error_code: failure.code.0,
-            // Kafka sends an empty message here, not null.
-            error_message: Some(failure.message.unwrap_or_default()),
+            error_message: Some(
+                failure
+                    .message
+                    .unwrap_or_else(|| default_message(failure.code).to_owned()),
+            ),
             resource_type: resource.resource_type,
             resource_name: resource.resource_name.clone(),
             configs,
@@ -231,6 +234,16 @@ fn level_entry((logger, level): (String, String)) -> ConfigEntry {
         config_type: None,
         documentation: None,
         synonyms: Vec::new(),
+    }
+}
+
+/// Kafka explains a denial, and otherwise sends an empty message instead of null.
+fn default_message(code: ErrorCode) -> &'static str {
+    match code {
+        ErrorCode::TOPIC_AUTHORIZATION_FAILED
+        | ErrorCode::GROUP_AUTHORIZATION_FAILED
+        | ErrorCode::CLUSTER_AUTHORIZATION_FAILED => code.default_message(),
+        _ => "",
     }
 }
 
