@@ -94,10 +94,18 @@ fn empty_responses_of_a_compacted_source_skip_no_record() {
 
 /// Removes the records from a Fetch response. Returns whether it had any.
 fn remove_records(frame: &mut Vec<u8>) -> bool {
-    let version = *FetchRequest::VALID_VERSIONS.end();
-    let mut decoder = Decoder::new(frame);
-    let header = decode_response_header(&mut decoder, ApiKey::Fetch, version).unwrap();
-    let mut response = FetchResponse::decode(&mut decoder, version).unwrap();
+    let decode = |version| {
+        let mut decoder = Decoder::new(frame);
+        let header = decode_response_header(&mut decoder, ApiKey::Fetch, version).ok()?;
+        let response = FetchResponse::decode(&mut decoder, version).ok()?;
+        frame
+            .ends_with(&response.to_bytes(version).ok()?)
+            .then_some((version, header, response))
+    };
+    // The mirror fetches by topic name or by topic ID.
+    let (version, header, mut response) = decode(12)
+        .or_else(|| decode(*FetchRequest::VALID_VERSIONS.end()))
+        .unwrap();
     let mut had_records = false;
     for partition in response.responses.iter_mut().flat_map(|topic| &mut topic.partitions) {
         had_records |= partition
