@@ -8,10 +8,12 @@ use klamm_io::{Io, time};
 use klamm_metadata::{ConfigResource, MetadataImage, PartitionRegistration};
 use klamm_quorum::PublishedImage;
 
+use super::liveness::MANY_SEGMENTS;
 use crate::actors::balancer::Operator;
 use crate::cluster::Cluster;
 use crate::coverage::Coverage;
 use crate::server::Server;
+use crate::topics::LiveTopic;
 use crate::world::World;
 
 /// Checks the changes between two images that a node has published one after the other.
@@ -59,6 +61,31 @@ fn check_transition(
 
 /// Withdraws the operator's requests, and waits until the cluster is balanced and the balancer has left nothing behind.
 pub async fn check_convergence(world: &World, cluster: &Cluster, io: Io) {
+    tokio::select! {
+        biased;
+        () = wait_for_convergence(world, cluster, io) => {}
+        () = reduce_load_of_long_logs(world, cluster) => {}
+    }
+    world.phase.reduce_load(false);
+}
+
+/// Pauses the producers once a slow convergence has left very many segments, each of which costs a copy a round trip.
+async fn reduce_load_of_long_logs(world: &World, cluster: &Cluster) {
+    loop {
+        time::sleep(EXTENSION).await;
+        let is_long = |topic: &LiveTopic| {
+            cluster
+                .nodes
+                .iter()
+                .any(|node| node.segments(&topic.name, 0).len() > MANY_SEGMENTS)
+        };
+        if world.topics.live_topics().iter().any(is_long) {
+            world.phase.reduce_load(true);
+        }
+    }
+}
+
+async fn wait_for_convergence(world: &World, cluster: &Cluster, io: Io) {
     let mut operator = Operator::new(world, io.clone());
     let mut reason = "the first report".to_owned();
     world.phase.freeze_topics(true);

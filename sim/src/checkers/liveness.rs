@@ -248,6 +248,6 @@ const IN_SYNC_LIMIT: Duration = Duration::from_secs(30);
 /// The longest backoff of a follower that a leader excludes from its ISRs.
 const EXCLUSION_LIMIT: Duration = Duration::from_secs(80);
 /// About the number of round trips that a slow simulated network allows in [`IN_SYNC_LIMIT`].
-const MANY_SEGMENTS: usize = 1000;
+pub(super) const MANY_SEGMENTS: usize = 1000;
 const LIMIT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(300);
