@@ -12,7 +12,7 @@ use std::time::Duration;
 use klamm_client::ConnectionConfig;
 use klamm_config::{NodeConfig, SelfHealingConfig, keys};
 use klamm_coordinator_runtime::Coordinators;
-use klamm_io::{Io, NetworkThreads, SocketAddr, TaskKind, ThreadHandle, time, watch};
+use klamm_io::{Clock, Io, NetworkThreads, SocketAddr, TaskKind, ThreadHandle, time, watch};
 use klamm_lifecycle::{BrokerLifecycle, BrokerSession, start_alter_partition_sender, wait_for_first_image};
 use klamm_logging::load_bar;
 use klamm_quorum::{MetadataPublisher, MetadataUpdate, QuorumStatus};
@@ -180,29 +180,34 @@ impl BrokerServer {
         })
     }
 
-    /// Performs a controlled shutdown, which moves this broker's leaderships to other brokers.
-    pub(crate) async fn controlled_shutdown(&self) {
-        if self.config.get(keys::CONTROLLED_SHUTDOWN_ENABLE) {
+    /// Performs a controlled shutdown, which moves this broker's leaderships to other brokers. Returns `false` if the quorum is lost.
+    pub(crate) async fn controlled_shutdown(&self, clock: &dyn Clock) -> bool {
+        if !self.config.get(keys::CONTROLLED_SHUTDOWN_ENABLE) {
+            return true;
+        }
+        let shutdown = async {
             let mut shutdown = pin!(self.lifecycle.controlled_shutdown());
-            if time::timeout(SLOW_SHUTDOWN_THRESHOLD, &mut shutdown).await.is_ok() {
-                return;
-            }
-            tracing::warn!(
-                target: "kafka.server.BrokerServer",
-                "Waiting up to {} minutes for the controller to move this broker's partition leaderships; send Ctrl-C \
-                 or SIGTERM again to stop immediately",
-                CONTROLLED_SHUTDOWN_TIMEOUT.as_secs() / 60
-            );
-            // An unresponsive controller must not prevent the node from stopping.
-            let shutdown_or_timeout = time::timeout(CONTROLLED_SHUTDOWN_TIMEOUT, shutdown);
-            tokio::select! {
-                biased;
-                _ = shutdown_or_timeout => {}
-                () = wait_for_quorum_loss(self.quorum.clone()) => tracing::warn!(
+            if time::timeout(SLOW_SHUTDOWN_THRESHOLD, &mut shutdown).await.is_err() {
+                tracing::warn!(
                     target: "kafka.server.BrokerServer",
-                    "Skipping controlled shutdown because no controller is available: too many controllers refuse \
-                     connections to elect a leader, or this controller's disk is full"
-                ),
+                    "Waiting up to {} minutes for the controller to move this broker's partition leaderships; send Ctrl-C \
+                     or SIGTERM again to stop immediately",
+                    CONTROLLED_SHUTDOWN_TIMEOUT.as_secs() / 60
+                );
+                // An unresponsive controller must not prevent the node from stopping.
+                let _ = time::timeout(CONTROLLED_SHUTDOWN_TIMEOUT, shutdown).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = shutdown => true,
+            () = wait_for_quorum_loss(&self.quorum, clock) => {
+                tracing::warn!(
+                    target: "kafka.server.BrokerServer",
+                    "Skipping controlled shutdown because no controller is available: too many controllers are \
+                     unreachable to elect a leader, or this controller's disk is full"
+                );
+                false
             }
         }
     }
@@ -235,14 +240,17 @@ async fn with_dynamic_configs(shared: &SharedServer) -> Result<SharedServer, Sta
     })
 }
 
-/// Returns once the quorum has been unavailable for longer than a controller restart takes.
-async fn wait_for_quorum_loss(mut quorum: watch::Receiver<QuorumStatus>) {
+/// Returns once no controller has been available for longer than a restart takes, whatever the reason.
+async fn wait_for_quorum_loss(quorum: &watch::Receiver<QuorumStatus>, clock: &dyn Clock) {
+    let mut available_at = clock.monotonic();
     loop {
-        if quorum.wait_for(QuorumStatus::is_stalled).await.is_err() {
-            return;
-        }
-        let recovered = quorum.wait_for(|status| !status.is_stalled());
-        if time::timeout(CONTROLLER_RESTART_WAIT, recovered).await.is_err() {
+        // A contact notifies no watcher.
+        time::sleep(QUORUM_POLL_INTERVAL).await;
+        let now = clock.monotonic();
+        let status = quorum.borrow();
+        if status.has_controller() {
+            available_at = available_at.max(status.contacted_at.unwrap_or(now));
+        } else if now.since(available_at) >= CONTROLLER_RESTART_WAIT {
             return;
         }
     }
@@ -402,5 +410,6 @@ async fn watch_directories(replicas: Arc<ReplicaManager>, metadata_dir: PathBuf)
 const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 /// The time that a restarting controller is expected to need until it accepts connections again.
 const CONTROLLER_RESTART_WAIT: Duration = Duration::from_secs(5);
+const QUORUM_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A controlled shutdown that takes longer than this is logged.
 const SLOW_SHUTDOWN_THRESHOLD: Duration = Duration::from_secs(2);

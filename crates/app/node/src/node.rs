@@ -8,6 +8,7 @@
 //! reach this node, then close the connections, the logs and the quorum.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use klamm_config::{Endpoint, NodeConfig};
@@ -42,6 +43,8 @@ pub struct Node {
     io: Io,
     id: NodeId,
     quorum: QuorumHandle,
+    /// Whether the broker has given up its controlled shutdown, so that no next quorum leader is expected.
+    has_lost_quorum: AtomicBool,
     metadata: MetadataCache,
     /// `None` on a dedicated controller.
     broker: Option<BrokerServer>,
@@ -91,11 +94,8 @@ impl Node {
         let agent = AgentServer::start(&io, &config, agent).await?;
         let bound = &controller_addresses;
         let shared = SharedServer::start(&io, &config, security, cluster_id, &directories, bound, &publisher).await?;
-        let controller = if config.is_controller() {
-            Some(ControllerServer::start(&shared, &mut publisher)?)
-        } else {
-            None
-        };
+        let start_controller = || ControllerServer::start(&shared, &mut publisher);
+        let controller = config.is_controller().then(start_controller).transpose()?;
         let updates = config.is_broker().then(|| BrokerUpdates::subscribe(&mut publisher));
         publisher.start(&io, &shared.quorum, SnapshotConfig::new(&config));
 
@@ -130,6 +130,7 @@ impl Node {
             io,
             id: config.node_id(),
             quorum: shared.quorum,
+            has_lost_quorum: AtomicBool::default(),
             metadata: shared.metadata,
             broker,
             audit: shared.audit,
@@ -177,7 +178,8 @@ impl Node {
     pub async fn leave(&self) {
         self.audit.record_stop();
         if let Some(broker) = &self.broker {
-            broker.controlled_shutdown().await;
+            let has_quorum = broker.controlled_shutdown(&*self.io.clock).await;
+            self.has_lost_quorum.store(!has_quorum, Ordering::Relaxed);
         }
         self.wait_for_other_brokers().await;
     }
@@ -212,7 +214,9 @@ impl Node {
 
     /// Stops this node's tasks and closes its logs. Waits for no other node, except briefly for the next quorum leader.
     pub async fn close(self) {
-        self.quorum.hand_over_leadership().await;
+        if !self.has_lost_quorum.load(Ordering::Relaxed) {
+            self.quorum.hand_over_leadership().await;
+        }
         self.io.tasks.shutdown(STOP_TIMEOUT).await;
         if let Some(broker) = &self.broker {
             broker.close().await;

@@ -48,6 +48,16 @@ fn a_broker_stops_quickly_when_its_only_controller_is_down() {
 }
 
 #[test]
+fn a_broker_stops_cleanly_when_its_only_controller_is_silent() {
+    let (dir, mut controller, broker) = start();
+    controller.signal(Signal::STOP);
+    let log = broker.stop_cleanly();
+    controller.kill();
+    log.assert_contains("Skipping controlled shutdown because no controller is available");
+    assert!(dir.path().join("data-2/.kafka_cleanshutdown").exists(), "{log}");
+}
+
+#[test]
 fn a_second_signal_aborts_the_wait_for_a_controller() {
     let (dir, mut controller, mut broker) = start();
     controller.kill();
