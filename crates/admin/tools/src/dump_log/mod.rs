@@ -2,7 +2,7 @@
 
 mod decoder;
 mod index;
-mod segment;
+pub(crate) mod segment;
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -51,16 +51,16 @@ pub(super) fn dump(
 
 /// Reads one batch at a time, so that a segment need not fit in memory.
 #[derive(Debug)]
-pub(super) struct SegmentReader {
+pub(crate) struct SegmentReader {
     path: std::path::PathBuf,
     file: FileHandle,
     /// The position of the next batch.
-    pub(super) position: u64,
-    pub(super) end: u64,
+    pub(crate) position: u64,
+    pub(crate) end: u64,
 }
 
 impl SegmentReader {
-    pub(super) fn open(path: &Path, terminal: &Terminal<'_>) -> Result<Self, Failure> {
+    pub(crate) fn open(path: &Path, terminal: &Terminal<'_>) -> Result<Self, Failure> {
         let file = terminal
             .io
             .disk
@@ -76,7 +76,7 @@ impl SegmentReader {
     }
 
     /// Returns the bytes of the next batch, or `None` if no complete batch remains.
-    pub(super) fn next(&mut self) -> Result<Option<Vec<u8>>, Failure> {
+    pub(crate) fn next(&mut self) -> Result<Option<Vec<u8>>, Failure> {
         let mut header = [0; 12];
         if self.end - self.position < header.len() as u64 {
             return Ok(None);

@@ -5,6 +5,7 @@ mod decoder;
 mod line_encoder;
 mod printer;
 pub(crate) mod produce;
+mod segment_file;
 mod tail;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};

@@ -1,9 +1,12 @@
-//! `klamm produce`: sends each line of standard input as a record. It succeeds only if every record was acknowledged.
+//! `klamm produce`: sends the lines of standard input, or the records of a segment file. It succeeds only if every record was acknowledged.
+
+use std::path::{Path, PathBuf};
 
 use klamm_client::{Client, Producer};
 
 use super::find_topic;
 use super::line_encoder::{EncodingArgs, LineEncoder};
+use super::segment_file::{SegmentFile, Undecided};
 use crate::failure::{Failure, Outcome, bail, failure};
 use crate::line_reader::LineSplitter;
 use crate::record_sink::{FailureReporter, RecordSink};
@@ -24,6 +27,12 @@ pub(crate) struct ProduceArgs {
     /// Ignore the partitions in the JSON records, and partition them by key
     #[arg(long, conflicts_with = "partition")]
     repartition: bool,
+    /// Send the records of a set-aside file or a segment, to the partition that they came from
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["key_source", "header", "schema", "key_format", "value_format"])]
+    from_segment: Option<PathBuf>,
+    /// With --from-segment, what to do with a transaction that has no commit or abort marker in the file
+    #[arg(long, value_name = "CHOICE", requires = "from_segment")]
+    undecided: Option<Undecided>,
 }
 
 /// The topic that receives the records.
@@ -43,8 +52,12 @@ pub(crate) async fn run(args: &ProduceArgs, session: &Session, terminal: &mut Te
         client,
         partition_count: find_topic(client, &args.topic, false).await?,
     };
+    if let Some(path) = &args.from_segment {
+        let sink = RecordSink::new(Producer::new(client.clone(), config), report_failures("offset"));
+        return Box::pin(send_segment(path, &destination, sink, terminal)).await;
+    }
     let mut encoder = Box::pin(LineEncoder::new(&args.encoding, &args.topic, session, terminal)).await?;
-    let mut sink = RecordSink::new(Producer::new(client.clone(), config), report_failures());
+    let mut sink = RecordSink::new(Producer::new(client.clone(), config), report_failures("line"));
     if terminal.is_interactive {
         terminal.error_line("Type one record per line, and press Ctrl-D to finish.")?;
     }
@@ -70,20 +83,64 @@ pub(crate) async fn run(args: &ProduceArgs, session: &Session, terminal: &mut Te
     outcome.and(flushed)
 }
 
-fn report_failures() -> FailureReporter {
+/// `unit` is what the number of a record counts.
+fn report_failures(unit: &'static str) -> FailureReporter {
     let mut count = 0;
     Box::new(move |summary, error, err| {
         count += 1;
         if count <= FAILURES_SHOWN {
             writeln!(
                 err,
-                "Cannot produce line {}: {}",
+                "Cannot produce {unit} {}: {}",
                 summary.line,
                 printable(&java::error_message(error))
             )?;
         }
         Err(Failure::Reported)
     })
+}
+
+async fn send_segment(
+    path: &Path,
+    destination: &Destination<'_>,
+    mut sink: RecordSink,
+    terminal: &mut Terminal<'_>,
+) -> Outcome {
+    let args = destination.args;
+    let topic = printable(&args.topic);
+    let Some(partition_count) = destination.partition_count else {
+        bail!("Topic {topic} does not exist. To create it, run: klamm topic create {topic}");
+    };
+    let mut file = SegmentFile::open(path, args.undecided, terminal)?;
+    let partition = args.partition.or(file.partition()).filter(|_| !args.repartition);
+    match partition {
+        None if !args.repartition => bail!("The name of the file has no partition. Pass --partition or --repartition."),
+        Some(partition) if !(0..partition_count as i32).contains(&partition) => {
+            bail!("Topic {topic} has no partition {partition}. Pass --partition or --repartition.")
+        }
+        _ => {}
+    }
+    let mut signals = terminal.listen_for_signals()?;
+    let send = async {
+        while let Some(records) = file.next_batch(&args.topic)? {
+            for (offset, mut record) in records {
+                record.partition = partition;
+                sink.send(record, offset.0.unsigned_abs(), terminal).await?;
+            }
+        }
+        Ok(())
+    };
+    let outcome = signals.run_until_signal(send).await;
+    let flushed = signals.run_until_signal(sink.flush(terminal)).await;
+    let noun = if sink.delivered_count == 1 { "record" } else { "records" };
+    terminal.error_line(format!("Produced {} {noun} to {topic}.", sink.delivered_count))?;
+    if file.omitted_count > 0 {
+        terminal.error_line(format!(
+            "Omitted {} record(s) of transactions that were not committed.",
+            file.omitted_count
+        ))?;
+    }
+    outcome.and(flushed)
 }
 
 async fn send_lines(
@@ -161,4 +218,5 @@ const LINE_BYTES_MAX: usize = 256 << 20;
 pub(crate) const EXAMPLES: &str = "Examples:
   echo hello | klamm produce orders
   klamm produce orders --schema order.avsc < orders.jsonl
+  klamm produce orders --from-segment FILE.committed.log
   klamm consume orders --until-end --json | klamm produce copy --json";
