@@ -113,7 +113,7 @@ groups:
           summary: "{{ $labels.instance }} has {{ $value }} corrupt segments that have not been repaired from another replica."
           action: Check the disk, and follow "Data corruption" in docs/operating/disk-failures.md.
       - alert: RecordsSetAside
-        expr: klamm_log_set_aside_bytes{kind=~"committed|unconfirmed"} > 0
+        expr: klamm_log_set_aside_bytes{kind="committed"} > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has set aside {{ $value }} bytes of {{ $labels.kind }} records that their partitions may lack."

@@ -131,7 +131,7 @@ coverage! {
     PageCacheLost "outages with a volume that lost its page cache";
     CheckpointDamaged "outages with a corrupt checkpoint or marker";
     MetadataLogDamaged "outages with a corrupt metadata log";
-    HoleLeft "holes between segments found after a power loss or corruption";
+    HoleLeft "holes between segments found after corruption";
     ClockWrongByHours "wall clocks that were wrong by hours";
     BucketFaulty "periods in which the bucket was slow or failed";
     RemoteBytesRead "bytes that consumers read from remote storage";

@@ -1,8 +1,7 @@
-//! Finds holes in the middle of a log, which appear when a power loss discards the end of one segment while the next
-//! segment survives.
+//! Finds the holes that damage has left in the middle of a log. A power loss must leave none.
 //!
-//! A follower must fetch the missing offsets again. A replica that is elected as a last resort keeps the records after the
-//! hole, as in Kafka. Readers may therefore miss these offsets whenever the loss of committed records is permitted.
+//! A replica keeps the records after a hole, as in Kafka. Readers may therefore miss these offsets whenever the loss of committed
+//! records is permitted.
 
 use std::path::Path;
 

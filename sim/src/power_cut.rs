@@ -1,6 +1,6 @@
 //! Cuts the power of a whole cluster or of one rack, and records which records each replica still has afterwards.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
@@ -29,10 +29,6 @@ pub struct PowerCut {
 pub struct SurvivingLog {
     /// The values by offset, up to the first gap or invalid batch.
     pub records: BTreeMap<i64, ValueId>,
-    /// The offsets that are missing between segments.
-    pub gaps: Vec<Range<i64>>,
-    /// Whether a transaction is open at the start of a gap.
-    pub may_lack_marker: bool,
 }
 
 /// Cuts the power of all nodes, or of the rack of `node`. The nodes return in any order, but within [`RECOVERY_TIMEOUT`].
@@ -77,19 +73,11 @@ fn read_replica(disk: &SimDisk, log_dirs: &[String], name: &TopicPartition, topi
 fn read_log(disk: &SimDisk, dir: &Path) -> SurvivingLog {
     let mut log = SurvivingLog::default();
     let mut end = None;
-    let mut open_transactions = BTreeSet::new();
     for segment in server::segments(disk, dir) {
         let base_offset = holes::base_offset(&segment);
         let end = end.get_or_insert(base_offset);
         if *end != base_offset {
-            // Overlapping segments leave the rest of the log unknown.
-            log.gaps.push(if *end < base_offset {
-                *end..base_offset
-            } else {
-                base_offset..i64::MAX
-            });
-            *end = base_offset;
-            log.may_lack_marker |= !open_transactions.is_empty();
+            break;
         }
         let bytes = disk.read(&segment).unwrap_or_default();
         let mut valid_bytes = 0;
@@ -98,21 +86,13 @@ fn read_log(disk: &SimDisk, dir: &Path) -> SurvivingLog {
             let Some(Ok(mut records)) = is_valid.then(|| batch.records(&DecompressionLimits::default())) else {
                 break;
             };
-            while log.gaps.is_empty()
-                && let Ok(Some(record)) = records.next_record()
-            {
+            while let Ok(Some(record)) = records.next_record() {
                 log.records.extend(
                     record
                         .value
                         .and_then(value::decode)
                         .map(|value| (record.offset.0, value)),
                 );
-            }
-            let header = batch.header();
-            if header.is_control() {
-                open_transactions.remove(&header.producer_id());
-            } else if header.is_transactional() {
-                open_transactions.insert(header.producer_id());
             }
             *end = batch.next_offset().0;
             valid_bytes += batch.size_bytes();

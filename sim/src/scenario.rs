@@ -139,6 +139,9 @@ impl Scenario {
                 self.restart(node, stop_kind, Duration::ZERO).await;
             }
         }
+        if !world.verdict.is_violated() {
+            checkers::leftovers::check(&world, &self.cluster).await;
+        }
         if let Some(bucket) = self.bucket.as_ref().filter(|_| !world.verdict.is_violated()) {
             self.clients.iter_mut().for_each(|client| drop(client.kill()));
             checkers::remote_storage::check(&world, &self.cluster, self.checker_host.io(), bucket).await;

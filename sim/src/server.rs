@@ -20,7 +20,6 @@ use tokio::sync::oneshot;
 use crate::cluster::Identity;
 use crate::coverage::Coverage;
 use crate::durability::StopKind;
-use crate::holes;
 use crate::link::CLIENT_PORT;
 use crate::swarm::{Member, Roles};
 use crate::topics::STABLE;
@@ -344,7 +343,6 @@ impl Server {
                 history.record_stop(id, stop_kind);
                 time::sleep(Duration::from_millis(self.world.random.between(1, 1000))).await;
                 self.host.power_on();
-                holes::record(&self.world, self.disk());
                 self.world.counters.hit(Coverage::PowerLost);
             }
         }

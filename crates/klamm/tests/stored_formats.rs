@@ -124,14 +124,17 @@ fn format_5_keeps_its_set_aside_records_and_resumes_its_repairs() {
         directory.display()
     );
     fs::write(&follower, properties).unwrap();
-    let marks = Vec::from_iter(
-        items(&expected["repair_marks"])
-            .iter()
-            .map(|name| directory.join(text(name))),
-    );
-    assert!(marks.len() == 2 && marks.iter().all(|path| path.exists()));
+    fs::write(
+        &file,
+        fs::read_to_string(&file).unwrap() + "klamm.set.aside.retention.ms=1\n",
+    )
+    .unwrap();
+    let mark = directory.join(text(&expected["repair_marks"][1]));
+    assert!(mark.exists());
+    let files_before = values_in(&directory.join("data"));
+    assert_eq!(items(&files_before).len(), 4);
     let check = || {
-        wait_until(|| !marks.iter().any(|path| path.exists()));
+        wait_until(|| !mark.exists());
         check_node(directory, port, &expected);
         for (line, parts) in expected["reports"].as_object().unwrap() {
             await_report(port, line, &Vec::from_iter(items(parts).iter().map(text)));
@@ -145,12 +148,18 @@ fn format_5_keeps_its_set_aside_records_and_resumes_its_repairs() {
     };
     for _ in 0..2 {
         with_node(&file, || with_node(&follower, check));
-        assert_eq!(set_aside_values(&directory.join("data")), expected["set_aside_values"]);
+        assert_eq!(values_in(&directory.join("data")), files_before);
+        // The records in the leader's gap stay in the follower's log.
+        let follower_values = values_in(&directory.join("data-2/gapped-0"));
+        assert!(
+            items(&follower_values).contains(&json!("gapped 2")),
+            "{follower_values}"
+        );
     }
 }
 
-/// Returns the sorted values of the records that are set aside in a log directory.
-fn set_aside_values(data: &Path) -> Value {
+/// Returns the sorted values in the segments or set-aside files of a directory.
+fn values_in(data: &Path) -> Value {
     let mut values = Vec::new();
     let paths = fs::read_dir(data).unwrap().map(|entry| entry.unwrap().path());
     for path in paths.filter(|path| path.extension().is_some_and(|extension| extension == "log")) {

@@ -8,6 +8,7 @@ pub mod high_watermark;
 pub mod in_sync;
 pub mod inconsistent_offsets;
 pub mod leader_epochs;
+pub mod leftovers;
 pub mod live_logs;
 pub mod liveness;
 pub mod log_start;

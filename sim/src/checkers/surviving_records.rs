@@ -1,8 +1,7 @@
 //! Checks that a power cut loses no committed record that any replica still has.
 //!
 //! The first read of the whole log after the cut must have each such record. The rule does not apply with unclean elections, which
-//! wait for no stopped broker. It exempts the offsets in a leader's gaps, whose records may only be set aside.
-//! It also exempts a log with a gap inside a transaction, which an election never prefers.
+//! wait for no stopped broker.
 
 use super::partition_history::{Fact, PartitionHistory};
 use crate::durability::{Acks, StopKind};
@@ -40,13 +39,6 @@ fn compare(history: &PartitionHistory<'_>, cut: &PowerCut) -> Option<Result<u64,
     let registrations = history.state.registered.get(&history.key)?;
     let count_before = |tick| registrations.partition_point(|entry| entry.at < tick);
     let registrations = &registrations[count_before(cut.during.start).checked_sub(1)?..count_before(read_at)];
-    let leaders = registrations
-        .iter()
-        .flat_map(|entry| entry.last_known_elr.nodes().chain([entry.leader]));
-    let gaps: Vec<_> = leaders
-        .filter_map(|leader| cut.logs.get(&leader))
-        .flat_map(|log| &log.gaps)
-        .collect();
     let stops = history
         .state
         .stops
@@ -66,12 +58,11 @@ fn compare(history: &PartitionHistory<'_>, cut: &PowerCut) -> Option<Result<u64,
             && Some(fact.since) > other_loss_at
             && fact.until < cut.during.end
             && !is_deleted
-            && !gaps.iter().any(|gap| gap.contains(&fact.offset))
     };
     let mut rescued = 0;
     for Fact { offset, value, .. } in history.facts.iter().filter(is_expected) {
         let has_record = |log: &SurvivingLog| log.records.get(offset) == Some(value);
-        let Some((node, _)) = logs.iter().find(|(_, log)| !log.may_lack_marker && has_record(log)) else {
+        let Some((node, _)) = logs.iter().find(|(_, log)| has_record(log)) else {
             continue;
         };
         if records.binary_search(&(*offset, *value)).is_err() {

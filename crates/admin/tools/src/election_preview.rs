@@ -119,7 +119,8 @@ async fn read_selection(
                     isr: &nodes(partition.isr),
                     last_known_elr: &nodes(partition.last_known_elr.unwrap_or_default()),
                 };
-                selection.leaderless.push(ElectionPreview::new(name, ranking));
+                let elr = nodes(partition.elr.unwrap_or_default());
+                selection.leaderless.push(ElectionPreview::new(name, ranking, &elr));
             }
         }
     }

@@ -16,17 +16,19 @@ pub struct ElectionPreview {
     pub name: TopicPartition,
     replicas: Vec<NodeId>,
     isr: Vec<NodeId>,
+    elr: Vec<NodeId>,
     last_known_elr: Vec<NodeId>,
     /// The log of each replica on a running broker, or the reason why it is unknown.
     logs: BTreeMap<NodeId, Result<LogSummary, ErrorCode>>,
 }
 
 impl ElectionPreview {
-    pub fn new(name: TopicPartition, ranking: LogRanking<'_>) -> Self {
+    pub fn new(name: TopicPartition, ranking: LogRanking<'_>, elr: &[NodeId]) -> Self {
         Self {
             name,
             replicas: ranking.replicas.to_vec(),
             isr: ranking.isr.to_vec(),
+            elr: elr.to_vec(),
             last_known_elr: ranking.last_known_elr.to_vec(),
             logs: BTreeMap::new(),
         }
@@ -72,6 +74,25 @@ impl ElectionPreview {
             .collect()
     }
 
+    /// Returns a sentence about the offline brokers that the automatic election waits for, or `None` if there are none.
+    pub fn describe_wait(&self) -> Option<String> {
+        let offline = |replicas: &[NodeId]| {
+            let ids = replicas.iter().filter(|replica| !self.logs.contains_key(replica));
+            Some(Vec::from_iter(ids.map(NodeId::to_string)).join(" and ")).filter(|ids| !ids.is_empty())
+        };
+        let complete = [self.isr.as_slice(), &self.elr].concat();
+        let required = [&complete, &self.last_known_elr, &self.replicas];
+        if let Some(ids) = offline(required.into_iter().find(|replicas| !replicas.is_empty())?) {
+            return Some(format!(
+                "It waits without a time limit for broker {ids}, which may have the only copy of committed records"
+            ));
+        }
+        let ids = offline(&self.replicas)?;
+        Some(format!(
+            "It waits for the log of broker {ids} for at most klamm.unclean.recovery.timeout.ms, which is 60 s by default"
+        ))
+    }
+
     fn describe_election(&self) -> Option<String> {
         let ranking = LogRanking {
             replicas: &self.replicas,
@@ -90,16 +111,8 @@ impl ElectionPreview {
         });
         let losses = Vec::from_iter(losses).join(" and ");
         let losses = if losses.is_empty() { "no records" } else { &losses };
-        let gap = if elected.intact_end < elected.end {
-            format!(
-                ". Consumers would skip the records in its gap at offset {}",
-                elected.intact_end
-            )
-        } else {
-            String::new()
-        };
         Some(format!(
-            "An unclean election by a Klamm controller would choose broker {leader}, and discard {losses}{gap}"
+            "An unclean election by a Klamm controller would choose broker {leader}, and discard {losses}"
         ))
     }
 }
@@ -113,18 +126,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_preview_names_the_gap_of_the_elected_log() {
-        let ranking = LogRanking {
-            replicas: &[NodeId(1), NodeId(2)],
-            isr: &[],
-            last_known_elr: &[NodeId(1)],
-        };
-        let mut preview = ElectionPreview::new(TopicPartition::new("t", 0), ranking);
-        for (broker, intact_end, end) in [(1, 110, 200), (2, 190, 190)] {
-            let log = LogSummary::new(Offset(end), Offset(intact_end), std::iter::empty());
-            preview.logs.insert(NodeId(broker), Ok(log));
+    fn the_wait_is_limited_unless_an_offline_broker_is_known_to_be_complete() {
+        let nodes = |ids: &[i32]| Vec::from_iter(ids.iter().copied().map(NodeId));
+        for (isr, elr, last_leader, expected) in [
+            (&[][..], &[3][..], &[1][..], "without a time limit for broker 3,"),
+            (&[2], &[], &[], "without a time limit for broker 2,"),
+            (&[], &[], &[2], "without a time limit for broker 2,"),
+            (&[], &[], &[], "without a time limit for broker 2 and 3,"),
+            (&[], &[], &[1], "the log of broker 2 and 3 for at most"),
+            (&[1], &[], &[], "the log of broker 2 and 3 for at most"),
+        ] {
+            let ranking = LogRanking {
+                replicas: &nodes(&[1, 2, 3]),
+                isr: &nodes(isr),
+                last_known_elr: &nodes(last_leader),
+            };
+            let mut preview = ElectionPreview::new(TopicPartition::new("t", 0), ranking, &nodes(elr));
+            preview
+                .logs
+                .insert(NodeId(1), Ok(LogSummary::new(Offset(5), std::iter::empty())));
+            let text = preview.describe_wait().unwrap();
+            assert!(text.contains(expected), "{text}");
         }
-        let text = preview.describe_election().unwrap();
-        assert!(text.ends_with("its gap at offset 110"), "{text}");
     }
 }

@@ -147,7 +147,7 @@ impl EpochSearch {
         self.has_epochs |= data.error_code == 0 && data.log_start_offset < self.end;
         let last = self.has_epochs.then_some((LeaderEpoch(self.high), Offset(self.start)));
         let end = Offset(self.end);
-        Ok((self.low >= self.high).then(|| LogSummary::new(end, end, last.into_iter()).with_gaps_unknown(true)))
+        Ok((self.low >= self.high).then(|| LogSummary::new(end, last.into_iter()).with_gaps_unknown(true)))
     }
 }
 
@@ -234,7 +234,7 @@ mod tests {
     #[test]
     fn a_log_without_a_record_at_its_end_is_not_compared() {
         let name = TopicPartition::new("t", 0);
-        let log = LogSummary::new(Offset(150), Offset(150), std::iter::empty());
+        let log = LogSummary::new(Offset(150), std::iter::empty());
         let response = FetchResponse {
             responses: vec![FetchableTopicResponse {
                 topic: "t".to_owned(),

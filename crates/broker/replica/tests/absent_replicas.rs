@@ -335,8 +335,8 @@ fn a_repair_from_a_differently_compacted_replica_brings_back_no_deleted_or_abort
     }
 }
 
-/// Elects broker 1 for a compacted log without proof of a clean election. With `is_segment_lost`, it lacks the offsets 4 to 7.
-async fn elect_without_proof(simulation: &Simulation, is_segment_lost: bool) -> Cluster {
+/// Restarts the leader of a compacted log. With `is_segment_lost`, it lacks the offsets 4 to 7.
+async fn restart_leader(simulation: &Simulation, is_segment_lost: bool) -> Cluster {
     let mut cluster = Cluster::new(simulation, 2, &format!("{PROPERTIES}klamm.scrub.interval.ms=1000\n")).await;
     enable_compaction(&mut cluster).await;
     for key in 0..12 {
@@ -360,10 +360,12 @@ async fn elect_without_proof(simulation: &Simulation, is_segment_lost: bool) -> 
 fn a_compacted_stray_is_kept_only_if_it_has_batches_in_a_gap_of_a_replica() {
     for is_segment_lost in [false, true] {
         sim::run(6, |simulation| async move {
-            let mut cluster = elect_without_proof(&simulation, is_segment_lost).await;
-            cluster.brokers[&2].manager.remove_strays().await;
+            let mut cluster = restart_leader(&simulation, is_segment_lost).await;
+            let host = cluster.kill(2);
             cluster.apply(&[reassignment_record(topic_id(1), 0, 1, &[1])]).await;
+            cluster.restart(2, host).await;
             let broker = &cluster.brokers[&2];
+            broker.manager.remove_strays().await;
             let entries = broker.host.disk.list(&directory(0)).unwrap();
             assert!(entries.iter().any(|entry| entry.name.ends_with("-stray")));
             time::sleep(Duration::from_secs(30)).await;
@@ -375,14 +377,14 @@ fn a_compacted_stray_is_kept_only_if_it_has_batches_in_a_gap_of_a_replica() {
 }
 
 #[test]
-fn a_repair_after_an_unproven_election_sets_aside_the_batches_that_its_source_lacks() {
+fn a_repair_sets_aside_the_batches_that_its_source_lacks() {
     sim::run(6, |simulation| async move {
-        let cluster = elect_without_proof(&simulation, true).await;
+        let cluster = restart_leader(&simulation, true).await;
         let host = &cluster.brokers[&2].host;
         let path = directory(0).join(format!("orders-0/{:020}.log", 4));
         host.disk.flip_bits(&path, 65, 1).unwrap();
         time::sleep(Duration::from_secs(70)).await;
         assert_eq!(table(&cluster, 2), table(&cluster, 1));
-        assert_eq!(kept_batches(host, ".unconfirmed.log"), [5, 6, 7]);
+        assert_eq!(kept_batches(host, ".reconciled.log"), [5, 6, 7]);
     });
 }

@@ -435,39 +435,6 @@ fn count_batches(disk: &SimDisk) -> usize {
 }
 
 #[test]
-fn a_gap_is_fetched_again_by_a_follower_and_kept_by_a_leader() {
-    for is_elected in [false, true] {
-        sim::run(1, |simulation| async move {
-            let mut cluster = Cluster::new(&simulation, 2, "").await;
-            cluster.set_config("internal.segment.bytes", "150").await;
-            for value in ["a", "b", "c", "d", "e", "f"] {
-                cluster.append_and_commit(1, &[value]).await;
-            }
-            let host = cluster.kill(2);
-            let disk = host.disk.clone();
-            truncate_file(&disk, &orders_dir().join(SEGMENT), |len| len / 2);
-            let _ = disk.remove_file(&directory(0).join("recovery-point-offset-checkpoint"));
-            let leader = cluster.kill(1);
-            cluster.elect(1, &[1]).await;
-            cluster.restart(2, host).await;
-            time::sleep(Duration::from_secs(5)).await;
-            assert_eq!(
-                count_batches(&disk),
-                5,
-                "no record is truncated while no leader responds"
-            );
-            if is_elected {
-                cluster.elect(2, &[2]).await;
-            }
-            cluster.restart(1, leader).await;
-            time::sleep(Duration::from_secs(5)).await;
-            assert_eq!(count_batches(&disk), if is_elected { 5 } else { 6 });
-            assert_eq!(cluster.partition(2).log_end_offset(), Some(Offset(6)));
-        });
-    }
-}
-
-#[test]
 fn a_follower_keeps_a_gap_that_its_leader_has_too() {
     sim::run(1, |simulation| async move {
         let mut cluster = Cluster::new(&simulation, 2, "").await;

@@ -4,17 +4,11 @@ use std::time::Duration;
 
 use klamm_builders::batches;
 use klamm_io::{Disk, sim, time};
-use klamm_metadata::MetadataVersion;
-use klamm_protocol::MetadataRecord;
 use klamm_records::{Batch, BatchSpec};
-use klamm_types::{Offset, PartitionId};
+use klamm_types::Offset;
 
 use crate::cluster::Cluster;
-use crate::fixture::{
-    NOW, TestBroker, build_batch, directory, leader_and_isr_record, reassignment_record, remove_topic_record,
-    topic_config_record, topic_id, topic_records,
-};
-use crate::moves::{start_broker, start_move, wait_for_move};
+use crate::fixture::{NOW, TestBroker, build_batch, directory, reassignment_record, topic_config_record, topic_id};
 
 /// Replaces the replica of broker 1 while it is down, and returns its number of strays a minute after its return.
 async fn strays_after_replacement(mut cluster: Cluster, replicas: &[i32], isr: &[i32]) -> usize {
@@ -92,25 +86,9 @@ fn has_stray(broker: &TestBroker) -> bool {
     entries.iter().any(|entry| entry.name.ends_with("-stray"))
 }
 
-/// Restarts the broker with metadata that shows no elections.
-async fn restart_from_snapshot(broker: &mut TestBroker) {
-    let partition = broker.image.topics.partition(topic_id(1), PartitionId(0)).unwrap();
-    let record = partition.to_record(topic_id(1), PartitionId(0), MetadataVersion::V4_3_IV0);
-    broker.replay(&[remove_topic_record(topic_id(1))]);
-    broker.replay(&topic_records("orders", topic_id(1), 0));
-    broker.replay(&[MetadataRecord::Partition(record)]);
-    broker.restart().await;
-}
-
 #[test]
-fn a_reassigned_log_is_deleted_immediately_only_if_all_elections_were_clean() {
-    for (case, leaders, is_kept) in [
-        ("failover", vec![2], false),
-        ("unclean election", vec![1, -1, 2], true),
-        ("restart without ELR", vec![2, -1, 2], true),
-        ("missed election", vec![2], true),
-        ("corrupt history", vec![2], true),
-    ] {
+fn a_reassigned_log_is_deleted_after_any_election() {
+    for leaders in [vec![2], vec![1, -1, 2], vec![2, -1, 2]] {
         sim::run(1, |simulation| async move {
             let mut broker = TestBroker::with_two_replicas(&simulation, 1).await;
             broker.manager.remove_strays().await;
@@ -122,37 +100,11 @@ fn a_reassigned_log_is_deleted_immediately_only_if_all_elections_were_clean() {
                 }
                 broker.set_leader(0, leader, &isr).await;
             }
-            if case == "missed election" {
-                broker.replay(&[leader_and_isr_record(topic_id(1), 0, 2, &[2])]);
-            } else if case == "corrupt history" {
-                time::sleep(Duration::from_secs(11)).await;
-                broker
-                    .disk()
-                    .replace(&directory(0).join("clean-elections"), b"?")
-                    .unwrap();
-            }
-            restart_from_snapshot(&mut broker).await;
             broker.apply(&[reassignment_record(topic_id(1), 0, 2, &[2])]).await;
             assert!(!broker.disk().exists(&directory(0).join("orders-0")).unwrap());
-            assert_eq!(has_stray(&broker), is_kept, "{case}");
+            assert!(!has_stray(&broker));
         });
     }
-}
-
-#[test]
-fn a_move_between_disks_keeps_the_batches_that_a_reconciliation_could_not_set_aside() {
-    sim::run(1, |simulation| async move {
-        let mut broker = start_broker(&simulation).await;
-        broker.append("orders", 0, &["a"]).unwrap();
-        let file = directory(0).join("orders-0/00000000000000000000-100.removed");
-        broker
-            .disk()
-            .replace(&file, &build_batch(BatchSpec::default(), &["b"]))
-            .unwrap();
-        start_move(&broker, 1).unwrap();
-        wait_for_move(&mut broker, 1).await;
-        assert!(has_stray(&broker));
-    });
 }
 
 async fn broker_after_retention(simulation: &sim::Simulation, topic: &str) -> TestBroker {
@@ -195,31 +147,5 @@ fn a_topic_that_becomes_tiered_while_the_broker_is_down_keeps_its_log_start_offs
         broker.replay(&[topic_config_record("orders", "remote.storage.enable", "true")]);
         broker.kill_and_restart().await;
         assert_eq!(broker.partition("orders", 0).log_start_offset(), Some(Offset(1)));
-    });
-}
-
-#[test]
-fn an_empty_log_has_no_election_history() {
-    sim::run(1, |simulation| async move {
-        let mut broker = TestBroker::with_two_replicas(&simulation, 1).await;
-        broker.manager.remove_strays().await;
-        broker.set_leader(0, 2, &[2]).await;
-        broker.restart().await;
-        assert!(
-            broker
-                .disk()
-                .read(&directory(0).join("clean-elections"))
-                .unwrap()
-                .is_empty()
-        );
-    });
-}
-
-#[test]
-fn the_election_history_exists_when_the_first_start_completes() {
-    sim::run(1, |simulation| async move {
-        let broker = TestBroker::with_two_replicas(&simulation, 1).await;
-        broker.manager.remove_strays().await;
-        assert!(broker.disk().exists(&directory(0).join("clean-elections")).unwrap());
     });
 }

@@ -76,7 +76,8 @@ impl StorageReport {
         Self::lines_of(response, STORAGE_NOTES_TAG)
     }
 
-    /// Returns the states that make the cluster unhealthy, as clauses whose subject is the broker.
+    /// Returns the states that make the cluster unhealthy, as clauses whose subject is the broker. Only release 0.4.0
+    /// reports any.
     pub fn problems_of(response: &DescribeLogDirsResponse) -> Vec<String> {
         Self::lines_of(response, STORAGE_PROBLEMS_TAG)
     }
@@ -89,10 +90,6 @@ impl StorageReport {
 
     pub fn notes_to_tagged_field(notes: &[String]) -> (u32, Bytes) {
         (STORAGE_NOTES_TAG, notes.join("\n").into())
-    }
-
-    pub fn problems_to_tagged_field(problems: &[String]) -> (u32, Bytes) {
-        (STORAGE_PROBLEMS_TAG, problems.join("\n").into())
     }
 
     pub fn strays_in(&self, log_dir: &str) -> StrayData {

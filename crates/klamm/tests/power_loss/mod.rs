@@ -1,17 +1,15 @@
 //! Tests that the records that any replica still has after a power loss are served or set aside.
 
-mod only_copies;
-mod unrestored_gaps;
-mod uploads;
+mod ordinary_events;
+mod set_aside;
 
 use std::path::{Path, PathBuf};
 
 use klamm_builders::requests;
 use klamm_client::Target;
-use klamm_io::sim::{self, DiskOp, Fault, FaultKind, Simulation};
+use klamm_io::sim::{self, Simulation};
 use klamm_io::{Disk, OpenMode};
 use klamm_records::Batches;
-use klamm_types::TopicPartition;
 
 use crate::simulated_node::run_tool;
 use crate::tiered_storage::simulated_cluster::{Cluster, Records, sleep_seconds, until};
@@ -73,13 +71,6 @@ async fn output(cluster: &Cluster, tool: &str, arguments: &str) -> String {
     out + &err
 }
 
-async fn expect_problem(cluster: &Cluster, text: &str) {
-    let status = output(cluster, "status", "").await;
-    let (_, problems) = status.split_once("The cluster is not healthy").expect(&status);
-    let problems = Vec::from_iter(problems.split_whitespace()).join(" ");
-    assert!(problems.contains(text), "{status}");
-}
-
 async fn commit_offset(cluster: &Cluster) {
     until("an offset commit", async || {
         let _ = cluster
@@ -130,120 +121,6 @@ fn a_power_loss_on_all_nodes_keeps_the_records_of_any_replica_in_any_start_order
     }
 }
 
-/// Returns broker 3 with the only copy of the offsets 20 to 39, after the others have elected a leader.
-async fn return_late(simulation: &Simulation, extra: &str) -> (Cluster, Records) {
-    let (mut cluster, records) = elect_without_broker_3(simulation, extra).await;
-    cluster.start_node(3).await.unwrap();
-    sleep_seconds(3).await;
-    (cluster, records)
-}
-
-async fn elect_without_broker_3(simulation: &Simulation, extra: &str) -> (Cluster, Records) {
-    let (mut cluster, records) = start(
-        simulation,
-        &format!("klamm.unclean.recovery.timeout.ms=5000\n{extra}"),
-        40,
-    )
-    .await;
-    sleep_seconds(7).await;
-    cluster.kill(3).await;
-    sleep_seconds(4).await;
-    restart(&mut cluster, &[0, 2, 1], |cluster| {
-        lose_tail(cluster, 1, "t-0", 10);
-        lose_tail(cluster, 2, "t-0", 20);
-    })
-    .await;
-    sleep_seconds(3).await;
-    assert!(cluster.metric(0, "klamm_controller_delayed_elections") > 0);
-    sleep_seconds(4).await;
-    assert_eq!(cluster.read("t").await, records[..20]);
-    (cluster, records)
-}
-
-fn has_caught_up(cluster: &Cluster, broker: usize) -> bool {
-    read_files(cluster, broker, "t-0", ".log") == read_files(cluster, 2, "t-0", ".log")
-}
-
-fn set_aside_offsets(cluster: &Cluster, suffix: &str) -> Vec<i64> {
-    let bytes = read_files(cluster, 3, "", suffix);
-    Batches::new(&bytes)
-        .map(|batch| batch.unwrap().base_offset().0)
-        .collect()
-}
-
-#[test]
-fn a_late_replica_sets_aside_the_committed_records_that_its_leader_lacks() {
-    sim::run(1, |simulation| async move {
-        let (mut cluster, records) = return_late(&simulation, "klamm.set.aside.retention.ms=1").await;
-        assert!(has_caught_up(&cluster, 3));
-        cluster.kill(3).await;
-        cluster.hosts[3].power_off();
-        cluster.hosts[3].power_on();
-        cluster.start_node(3).await.unwrap();
-        assert_eq!(set_aside_offsets(&cluster, ".committed.log"), Vec::from_iter(20..40));
-        let bytes = cluster.metric(3, "klamm_log_set_aside_bytes");
-        let status = output(&cluster, "status", "").await;
-        assert!(
-            status.contains(&format!("Broker 3 has set aside {bytes} bytes of committed")),
-            "{status}"
-        );
-        let paths = files(&cluster, 3, "", ".committed.log");
-        let arguments = ["--print-data-log", "--files", paths[0].to_str().unwrap()].map(str::to_owned);
-        let (_, dump, _) = run_tool(cluster.hosts[3].io(), "dump-log", &arguments).await;
-        assert!(dump.contains(&records[20].1), "{dump}");
-        paths
-            .iter()
-            .for_each(|path| cluster.hosts[3].disk.remove_file(path).unwrap());
-        sleep_seconds(61).await;
-        assert_eq!(cluster.metric(3, "klamm_log_set_aside_bytes"), 0);
-    });
-}
-
-#[test]
-fn records_above_a_stale_high_watermark_survive_the_space_limit_and_the_retention() {
-    sim::run(1, |simulation| async move {
-        let properties = "replica.high.watermark.checkpoint.interval.ms=600000\nklamm.set.aside.max.bytes=2000\n\
-                          klamm.set.aside.retention.ms=30000";
-        let (mut cluster, _) = return_late(&simulation, properties).await;
-        cluster.produce("t", 30).await;
-        assert_eq!(Batches::new(&read_files(&cluster, 3, "t-0", ".log")).count(), 40);
-        expect_problem(&cluster, "Broker 3 cannot set aside the records of t-0 from offset 20").await;
-        expect_problem(&cluster, "raise klamm.set.aside.max.bytes from 2000").await;
-        cluster.kill(3).await;
-        cluster.extra += "\nklamm.set.aside.max.bytes=100000";
-        cluster.start_node(3).await.unwrap();
-        sleep_seconds(125).await;
-        assert!(has_caught_up(&cluster, 3));
-        assert_eq!(set_aside_offsets(&cluster, ".unconfirmed.log"), Vec::from_iter(20..40));
-    });
-}
-
-#[test]
-fn the_tail_of_a_cleanly_replaced_leader_expires_and_never_waits_for_space() {
-    for (bytes_max, expected_files) in [(1, 0), (100_000, 1)] {
-        sim::run(1, |simulation| async move {
-            let properties = format!("klamm.set.aside.max.bytes={bytes_max}\nklamm.set.aside.retention.ms=30000");
-            let (mut cluster, _) = start(&simulation, &properties, 1).await;
-            cluster.kill(1).await;
-            // Add a batch that no follower has fetched. The checksum does not cover the base offset.
-            let mut batch = read_files(&cluster, 1, "t-0", ".log");
-            batch[..8].copy_from_slice(&1_i64.to_be_bytes());
-            let segments = files(&cluster, 1, "t-0", ".log");
-            let file = cluster.hosts[1].disk.open(&segments[0], OpenMode::ReadWrite).unwrap();
-            file.write_all_at(&batch, batch.len() as u64).unwrap();
-            drop(file);
-            sleep_seconds(5).await;
-            cluster.start_node(1).await.unwrap();
-            sleep_seconds(3).await;
-            assert!(has_caught_up(&cluster, 1));
-            let suffix = ".1-0.uncommitted.log";
-            assert_eq!(files(&cluster, 1, "", suffix).len(), expected_files);
-            sleep_seconds(125).await;
-            assert!(files(&cluster, 1, "", suffix).is_empty());
-        });
-    }
-}
-
 #[test]
 fn the_tools_and_the_console_predict_an_unclean_election() {
     sim::run(1, |simulation| async move {
@@ -269,10 +146,12 @@ fn the_tools_and_the_console_predict_an_unclean_election() {
         let page = cluster.console_page(2, "/unhealthy").await;
         for text in [status, page] {
             let text = Vec::from_iter(text.split_whitespace()).join(" ");
-            assert!(
-                text.contains("The log of broker 3 ends at offset 15 in leader epoch 0"),
-                "{text}"
-            );
+            for part in [
+                "It waits without a time limit for broker 1,",
+                "The log of broker 3 ends at offset 15 in leader epoch 0",
+            ] {
+                assert!(text.contains(part), "{text}");
+            }
         }
         let elected = output(&cluster, "leader-election", election).await;
         assert!(elected.starts_with("Successfully"), "{elected}");
@@ -292,15 +171,12 @@ fn a_removed_segment_is_reported() {
         cluster.start_node(3).await.unwrap();
         sleep_seconds(8).await;
         let counts = [1, 2, 3].map(|broker| cluster.metric(broker, "klamm_log_replicas_with_missing_segments"));
-        assert_eq!(counts, [0, 1, 0], "the restarted broker restores its segment");
-        assert!(read_files(&cluster, 3, "t-0", ".log") == read_files(&cluster, 1, "t-0", ".log"));
+        assert_eq!(counts, [0, 1, 1]);
         let status = output(&cluster, "status", "").await;
         assert!(
             status.contains("Broker 2 has no segment with the offsets 6 to 11 of t-0"),
             "{status}"
         );
-        let (_, problems) = status.split_once("The cluster is not healthy").expect(&status);
-        assert!(problems.contains("Broker 2 cannot restore records"), "{status}");
     });
 }
 
@@ -325,78 +201,6 @@ fn a_stop_does_not_rely_on_replicas_with_corrupt_segments() {
     });
 }
 
-/// Empties the segment of `t` with this base offset, as if it had never been synced.
-fn lose_segment_data(cluster: &Cluster, broker: usize, base_offset: i64) {
-    let disk = &cluster.hosts[broker].disk;
-    let path = PathBuf::from(format!("/data/t-0/{base_offset:020}.log"));
-    disk.open(&path, OpenMode::Create).unwrap().set_len(0).unwrap();
-    let checkpoint = Path::new("/data/recovery-point-offset-checkpoint");
-    disk.replace(checkpoint, b"0\n1\nt 0 0\n").unwrap();
-}
-
-#[test]
-fn an_empty_segment_after_a_lost_tail_neither_wins_the_election_nor_blocks_the_isr() {
-    for follower_end in [13, 16] {
-        sim::run(1, |simulation| async move {
-            let (mut cluster, mut records) = start(&simulation, "", 20).await;
-            restart(&mut cluster, &[0, 2, 3, 1], |cluster| {
-                lose_tail(cluster, 1, "t-0", 14);
-                lose_segment_data(cluster, 1, 18);
-                lose_tail(cluster, 2, "t-0", follower_end);
-                lose_tail(cluster, 3, "t-0", 10);
-            })
-            .await;
-            sleep_seconds(5).await;
-            records.truncate(follower_end.max(14) as usize);
-            records.extend(cluster.produce("t", 1).await);
-            assert_eq!(cluster.read("t").await, records);
-        });
-    }
-}
-
-#[test]
-fn a_leader_with_a_gap_restores_it_from_a_shorter_log_without_waiting_for_the_scrubber() {
-    sim::run(1, |simulation| async move {
-        let (mut cluster, records) = start(&simulation, "", 20).await;
-        restart(&mut cluster, &[0, 2, 3, 1], |cluster| {
-            lose_segment_data(cluster, 1, 12);
-            lose_tail(cluster, 2, "t-0", 19);
-            lose_tail(cluster, 3, "t-0", 10);
-        })
-        .await;
-        sleep_seconds(20).await;
-        assert_eq!(cluster.read("t").await, records);
-    });
-}
-
-#[test]
-fn a_leader_sets_aside_the_records_that_other_replicas_have_in_its_gap() {
-    for policy in ["delete", "compact"] {
-        sim::run(1, |simulation| async move {
-            let properties = format!("log.cleanup.policy={policy}\nlog.cleaner.min.compaction.lag.ms=3600000");
-            let (cluster, lost) = elect_with_gap(&simulation, &properties).await;
-            assert_eq!(read_files(&cluster, 1, "", ".unconfirmed.log"), lost, "{policy}");
-            let status = output(&cluster, "status", "").await;
-            assert!(status.contains("Broker 1 has set aside"), "{status}");
-        });
-    }
-}
-
-#[test]
-fn a_clean_restart_before_the_election_keeps_a_gap_suspect() {
-    sim::run(1, |simulation| async move {
-        let (mut cluster, records) = start(&simulation, "", 20).await;
-        restart(&mut cluster, &[0, 1], |cluster| lose_segment_data(cluster, 1, 12)).await;
-        cluster.stop(1).await;
-        for broker in 1..=3 {
-            cluster.start_node(broker).await.unwrap();
-        }
-        sleep_seconds(5).await;
-        assert_eq!(cluster.read("t").await, records);
-        assert!(has_caught_up(&cluster, 1));
-    });
-}
-
 #[test]
 fn a_dry_run_rejects_an_unknown_partition_and_an_unreachable_leader() {
     sim::run(1, |simulation| async move {
@@ -414,156 +218,30 @@ fn a_dry_run_rejects_an_unknown_partition_and_an_unreachable_leader() {
     });
 }
 
-/// Elects broker 1 with a gap that it has no space to copy, and returns the missing batches.
-async fn elect_with_uncopied_gap(simulation: &Simulation) -> (Cluster, Vec<u8>) {
-    let properties =
-        "log.cleanup.policy=compact\nlog.cleaner.min.compaction.lag.ms=3600000\nklamm.set.aside.max.bytes=1";
-    elect_with_gap(simulation, properties).await
-}
-
-/// Elects broker 1 with a gap whose records only broker 2 has, and returns the missing batches.
-async fn elect_with_gap(simulation: &Simulation, properties: &str) -> (Cluster, Vec<u8>) {
-    let (mut cluster, _) = start(simulation, properties, 20).await;
-    let segments = files(&cluster, 1, "t-0", ".log");
-    let lost = cluster.hosts[1].disk.read(&segments[2]).unwrap();
-    restart(&mut cluster, &[0, 2, 3, 1], |cluster| {
-        lose_segment_data(cluster, 1, 12);
-        lose_tail(cluster, 2, "t-0", 19);
-        lose_tail(cluster, 3, "t-0", 10);
-    })
-    .await;
-    sleep_seconds(10).await;
-    (cluster, lost)
-}
-
-async fn restart_with_set_aside_space(cluster: &mut Cluster) {
-    cluster.stop(1).await;
-    cluster.extra += "\nklamm.set.aside.max.bytes=100000";
-    cluster.start_node(1).await.unwrap();
-    sleep_seconds(10).await;
-}
-
 #[test]
-fn the_copy_of_a_gap_resumes_after_a_restart() {
-    sim::run(1, |simulation| async move {
-        let (mut cluster, lost) = elect_with_uncopied_gap(&simulation).await;
-        restart_with_set_aside_space(&mut cluster).await;
-        assert_eq!(read_files(&cluster, 1, "", ".unconfirmed.log"), lost);
-        assert!(files(&cluster, 1, "t-0", "uncopied-gaps").is_empty());
-    });
-}
-
-#[test]
-fn the_cluster_is_unhealthy_until_a_gap_is_copied() {
-    sim::run(1, |simulation| async move {
-        let (mut cluster, _) = elect_with_uncopied_gap(&simulation).await;
-        expect_problem(&cluster, "Broker 1 has not yet copied").await;
-        restart_with_set_aside_space(&mut cluster).await;
-        let status = output(&cluster, "status", "").await;
-        assert!(!status.contains("has not yet copied"), "{status}");
-    });
-}
-
-#[test]
-fn a_list_of_gaps_that_cannot_be_read_or_written_is_a_problem_until_a_retry_succeeds() {
-    sim::run(1, |simulation| async move {
-        let (mut cluster, _) = start(&simulation, "klamm.set.aside.max.bytes=1", 20).await;
-        let path = Path::new("/data/t-0/uncopied-gaps");
-        restart(&mut cluster, &[0, 2, 3, 1], |cluster| {
-            lose_segment_data(cluster, 1, 12);
-            lose_tail(cluster, 2, "t-0", 19);
-            lose_tail(cluster, 3, "t-0", 10);
-            cluster.hosts[1].disk.replace(path, b"?").unwrap();
-        })
-        .await;
-        sleep_seconds(10).await;
-        expect_problem(&cluster, "uncopied-gaps: it is corrupt").await;
-        let disk = &cluster.hosts[1].disk;
-        disk.inject(Fault::always(DiskOp::Write, FaultKind::NoSpace).on_path("uncopied-gaps"));
-        disk.remove_file(path).unwrap();
-        sleep_seconds(3).await;
-        expect_problem(&cluster, "Broker 1 cannot read or write the list of gaps").await;
-        disk.clear_faults();
-        sleep_seconds(3).await;
-        assert_eq!(disk.read(path).unwrap(), b"12 18\n");
-    });
-}
-
-/// Reassigns `t`, or cancels its reassignment for `None`, and waits for several checks of the strays.
-async fn reassign(cluster: &Cluster, replicas: Option<Vec<i32>>) {
-    let targets = [(TopicPartition::new("t", 0), replicas)].into();
-    let errors = cluster.admin.alter_reassignments(&targets, true).await.unwrap();
-    assert!(errors.is_empty());
-    sleep_seconds(40).await;
-}
-
-fn stray_offsets(cluster: &Cluster, broker: usize) -> Vec<i64> {
-    let strays = files(cluster, broker, "", "-stray").into_iter();
-    let bytes = Vec::from_iter(strays.flat_map(|dir| read_files(cluster, broker, dir.to_str().unwrap(), ".log")));
-    Batches::new(&bytes)
-        .map(|batch| batch.unwrap().base_offset().0)
-        .collect()
-}
-
-#[test]
-fn a_reassignment_keeps_the_only_copy_of_the_records_in_a_gap() {
-    // Broker 3 has replicated the gap, and has no record of it.
-    for (timeout_ms, replicas) in [(60_000, vec![1, 3]), (0, vec![1, 3]), (60_000, vec![3])] {
+fn the_last_leader_does_not_wait_for_a_replica_that_is_long_gone() {
+    for restarted in [&[1][..], &[0, 1]] {
         sim::run(1, |simulation| async move {
-            let properties = format!(
-                "log.cleanup.policy=compact\nlog.cleaner.min.compaction.lag.ms=3600000\nklamm.set.aside.max.bytes=1\n\
-                 klamm.unclean.recovery.timeout.ms={timeout_ms}"
-            );
-            let (mut cluster, _) = elect_with_gap(&simulation, &properties).await;
-            if replicas == [3] {
-                cluster.stop(1).await;
-                cluster.kill(0).await;
-                cluster.start_node(0).await.unwrap();
-                sleep_seconds(10).await;
+            let mut cluster = Cluster::start(&simulation, 3, "").await;
+            cluster.create("t", &[1, 3], &[]).await;
+            cluster.kill(3).await;
+            let records = cluster.produce("t", 5).await;
+            sleep_seconds(15).await;
+            for node in restarted {
+                cluster.kill(*node).await;
             }
-            reassign(&cluster, Some(replicas)).await;
-            assert_eq!(stray_offsets(&cluster, 2), Vec::from_iter(0..20));
+            for node in restarted {
+                cluster.start_node(*node).await.unwrap();
+            }
+            sleep_seconds(2).await;
+            assert_eq!(
+                output(&cluster, "topics", "--describe --topic t")
+                    .await
+                    .matches("Leader: 1")
+                    .count(),
+                1
+            );
+            assert_eq!(cluster.read("t").await, records);
         });
     }
-}
-
-#[test]
-fn a_cancelled_reassignment_keeps_the_only_copy_of_the_records_in_a_gap() {
-    sim::run(1, |simulation| async move {
-        let mut cluster = Cluster::start(&simulation, 3, "klamm.unclean.recovery.timeout.ms=2000").await;
-        cluster.create("t", &[1], &[]).await;
-        cluster.produce("t", 20).await;
-        cluster.stop(3).await;
-        reassign(&cluster, Some(vec![1, 2, 3])).await;
-        restart(&mut cluster, &[0, 2, 1], |cluster| {
-            lose_segment_data(cluster, 1, 12);
-            lose_tail(cluster, 2, "t-0", 19);
-        })
-        .await;
-        sleep_seconds(10).await;
-        reassign(&cluster, None).await;
-        assert_eq!(stray_offsets(&cluster, 2), Vec::from_iter(0..20));
-    });
-}
-
-#[test]
-fn a_reassignment_keeps_the_records_that_could_not_be_set_aside() {
-    sim::run(1, |simulation| async move {
-        let (cluster, _) = return_late(&simulation, "klamm.set.aside.max.bytes=1").await;
-        reassign(&cluster, Some(vec![1, 2])).await;
-        assert_eq!(stray_offsets(&cluster, 3), Vec::from_iter(0..40));
-    });
-}
-
-#[test]
-fn a_reassignment_after_a_power_loss_deletes_a_log_that_all_replicas_have() {
-    sim::run(1, |simulation| async move {
-        let (mut cluster, _) = start(&simulation, "", 20).await;
-        restart(&mut cluster, &[0, 2, 3, 1], |cluster| lose_tail(cluster, 1, "t-0", 10)).await;
-        sleep_seconds(10).await;
-        cluster.produce("t", 5).await;
-        reassign(&cluster, Some(vec![1, 3])).await;
-        assert!(files(&cluster, 2, "", "t-0").is_empty());
-        assert!(files(&cluster, 2, "", "-stray").is_empty());
-    });
 }

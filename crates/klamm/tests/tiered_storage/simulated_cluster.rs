@@ -161,7 +161,7 @@ impl Cluster {
     }
 
     /// Moves the topic `t` to these brokers, and waits until the reassignment is complete.
-    pub(super) async fn reassign(&self, replicas: &[i32]) {
+    pub(crate) async fn reassign(&self, replicas: &[i32]) {
         let targets = [(TopicPartition::new("t", 0), Some(replicas.to_vec()))].into();
         assert!(self.admin.alter_reassignments(&targets, true).await.unwrap().is_empty());
         let topics = BTreeSet::from(["t"]);
@@ -199,7 +199,7 @@ impl Cluster {
     }
 
     /// Writes 60 records in transactions that span segments, aborts every second one, and returns the committed records.
-    pub(super) async fn produce_transactions(&self, topic: &str) -> Records {
+    pub(crate) async fn produce_transactions(&self, topic: &str) -> Records {
         let mut committed = Records::new();
         for number in 0..6 {
             // A new producer aborts the open transaction of the previous one.

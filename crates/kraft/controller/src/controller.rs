@@ -14,6 +14,7 @@ use klamm_protocol::MetadataRecord;
 use klamm_sasl::TokenKey;
 use klamm_types::{NodeId, Offset, Timestamp};
 
+use crate::absences::Absences;
 use crate::deadline::Timers;
 use crate::delegation_tokens::DelegationTokens;
 use crate::log_reports::LogReports;
@@ -39,6 +40,7 @@ pub struct Controller {
     tokens: DelegationTokens,
     lost_replica_candidates: LostReplicaCandidates,
     pub(crate) log_reports: LogReports,
+    pub(crate) absences: Absences,
 }
 
 /// The state that results from replaying the records. Clones share all data.
@@ -141,6 +143,7 @@ impl Controller {
         Self {
             lost_replica_candidates: LostReplicaCandidates::new(&image),
             log_reports: LogReports::default(),
+            absences: Absences::new(config.session_timeout_ms, &image),
             tokens: DelegationTokens::new(&config, &image),
             sessions: BrokerSessions::new(&config),
             state: ReplayedState {
@@ -182,6 +185,11 @@ impl Controller {
         self.log_reports.waiting_since().len()
     }
 
+    /// Tells a standby the append time of the records that it replays next.
+    pub fn set_append_time(&mut self, time: Timestamp) {
+        self.absences.tick(time);
+    }
+
     /// Clears all sessions and timers after this node loses the quorum leadership.
     pub fn resign(&mut self) {
         self.sessions.clear();
@@ -205,6 +213,7 @@ impl Controller {
 
     /// Updates the state that is not in the metadata log: sessions and timers.
     fn update_soft_state(&mut self, now: Timestamp, request: &ControllerRequest) {
+        self.absences.tick(now);
         let is_log_committed = self.history.is_empty();
         self.sessions
             .arbiter
@@ -324,6 +333,7 @@ impl Machine for Controller {
                 self.tokens.replay(record);
                 self.lost_replica_candidates.replay(record, &self.state.image);
                 self.log_reports.replay(record, &self.state.image);
+                self.absences.replay(record, &self.state.image);
             }
             Err(error) => drop(self.fault.get_or_insert((offset, error))),
         }
@@ -364,6 +374,7 @@ impl Machine for Controller {
         }
         self.lost_replica_candidates = LostReplicaCandidates::new(&self.state.image);
         self.log_reports.rebuild(&self.state.image);
+        self.absences.update(&self.state.image);
         self.fault.take_if(|(fault_offset, _)| *fault_offset >= offset);
     }
 }

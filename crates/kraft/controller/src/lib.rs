@@ -8,6 +8,7 @@
 //!
 //! The crate uses no clock and no source of randomness: each request carries the time and a seed.
 
+mod absences;
 mod acls;
 mod activation;
 mod allocate_producer_ids;

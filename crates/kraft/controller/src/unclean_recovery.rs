@@ -59,6 +59,12 @@ pub(crate) fn review(controller: &mut Controller, now: Timestamp) -> Decision {
             records.extend(comparison.elect(&mut log).map(MetadataRecord::PartitionChange));
             continue;
         }
+        let remaining = awaited
+            .iter()
+            .map(|replica| comparison.remaining_wait_ms(*replica))
+            .filter(|ms| *ms > 0)
+            .min();
+        let timeout_at = remaining.map_or(timeout_at, |ms| timeout_at.min(now.plus_ms(ms)));
         if since.is_none() {
             new_waits.add(awaited);
         }
@@ -126,6 +132,21 @@ impl<'a> Comparison<'a> {
         }
     }
 
+    /// Returns the longest time for which the election still waits for a replica. Only the last leader is known to have had
+    /// every record of a replica that left before it.
+    fn remaining_wait_ms(&self, replica: NodeId) -> i64 {
+        let is_last_leader = |fallback: &NodeId| {
+            self.partition.isr.contains(fallback) || self.partition.last_known_elr.contains(fallback)
+        };
+        match self.fallback.filter(is_last_leader) {
+            Some(fallback) => self
+                .controller
+                .absences
+                .remaining_wait_ms(fallback, replica, self.timeout_ms()),
+            None => self.timeout_ms(),
+        }
+    }
+
     /// Returns the replicas that could still change the result. An unclean election does not wait for stopped brokers or offline
     /// directories.
     pub(crate) fn awaited_replicas(&self, now: Timestamp) -> Vec<NodeId> {
@@ -143,7 +164,8 @@ impl<'a> Comparison<'a> {
             }
             let broker = self.controller.image().cluster.broker(*replica);
             broker.is_some_and(|broker| {
-                self.election != Election::Unclean || self.controller.sessions.is_starting(now, broker)
+                (self.election != Election::Unclean || self.controller.sessions.is_starting(now, broker))
+                    && self.remaining_wait_ms(*replica) > 0
             })
         };
         self.partition.replicas.iter().copied().filter(is_awaited).collect()

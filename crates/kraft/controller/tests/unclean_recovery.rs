@@ -71,14 +71,14 @@ impl Outage {
 }
 
 fn log(end: i64) -> LogSummary {
-    log_with(end, end, &[(0, 0)])
+    log_with(end, &[(0, 0)])
 }
 
-fn log_with(intact_end: i64, end: i64, epochs: &[(i32, i64)]) -> LogSummary {
+fn log_with(end: i64, epochs: &[(i32, i64)]) -> LogSummary {
     let epochs = epochs
         .iter()
         .map(|(epoch, start)| (LeaderEpoch(*epoch), Offset(*start)));
-    LogSummary::new(Offset(end), Offset(intact_end), epochs)
+    LogSummary::new(Offset(end), epochs)
 }
 
 const WITH_ELR: MetadataVersion = MetadataVersion::V4_3_IV0;
@@ -106,21 +106,14 @@ fn the_last_leader_is_replaced_only_by_a_log_that_has_all_its_records() {
         outage.start(1, last_leader);
         assert_eq!(outage.run(0), expected, "{:?}", outage.logs);
     };
-    let later_epoch = |start, end| log_with(end, end, &[(0, 0), (1, start)]);
-    let with_gap = |start, end| log_with(start, end, &[(0, 0)]);
+    let later_epoch = |start, end| log_with(end, &[(0, 0), (1, start)]);
     check(log(100), log(100), log(100), 1);
     check(log(0), log(0), log(1), 3);
     check(log(100), log(300), later_epoch(120, 150), 3);
     check(log(100), log(300), later_epoch(120, 120), 2);
     check(log(100), later_epoch(90, 300), log(100), 1);
     check(later_epoch(90, 100), log(300), log(0), 1);
-    check(log(100), with_gap(50, 300), log(0), 1);
-    check(log(100), with_gap(120, 300), log(200), 3);
-    check(log(100), with_gap(120, 300), log(110), 2);
-    check(log(100), with_gap(120, 300).with_marker_in_doubt(true), log(110), 3);
-    check(with_gap(50, 100), log(99), log(100), 3);
-    check(with_gap(50, 100), log(99), log(0), 1);
-    check(log_with(200, 200, &[]), log(100), log(0), 1);
+    check(log_with(200, &[]), log(100), log(0), 1);
     let kafka_log = |end: i64| log(end).with_gaps_unknown(true);
     check(log(100), kafka_log(300), log(0), 1);
     check(log(100), kafka_log(300), log(200), 3);
@@ -150,6 +143,51 @@ fn an_election_waits_for_a_stopped_replica_even_after_a_controller_failover() {
         assert_eq!(outage.run(2), if returns { 3 } else { 2 });
         assert_eq!(outage.cluster.controller.delayed_elections_count(), 0);
     }
+}
+
+/// Returns a cluster in which broker 1 has led alone for `seconds` since the others were fenced.
+fn with_sole_leader(version: MetadataVersion, seconds: u32) -> Outage {
+    let mut outage = Outage::new(version, "", &[2, 3]);
+    outage.logs.insert(1, Some(log(100)));
+    assert_eq!(outage.run(seconds), 1);
+    outage
+}
+
+#[test]
+fn an_election_waits_only_for_replicas_that_left_shortly_before_the_last_leader() {
+    for version in [WITH_ELR, WITHOUT_ELR] {
+        for (seconds, expected) in [(3, -1), (20, 1)] {
+            let mut outage = with_sole_leader(version, seconds);
+            outage.cluster.fence_broker(1);
+            outage.start(1, log(100));
+            assert_eq!(outage.run(1), expected, "{version:?} after {seconds} s");
+        }
+    }
+}
+
+#[test]
+fn a_repeated_crash_neither_restarts_nor_ends_the_wait() {
+    for uptime in [5, 20, 40] {
+        let mut outage = with_sole_leader(WITH_ELR, 1);
+        let mut seconds = 0;
+        while seconds < 50 {
+            outage.cluster.fence_broker(1);
+            advance(&mut outage.cluster, 10);
+            outage.start(1, log(100));
+            let run = uptime.min(50 - seconds);
+            assert_eq!(outage.run(run), -1, "a crash every {uptime} s");
+            // The fencing and the start each count as a second.
+            seconds += 2 + run;
+        }
+        assert_eq!(outage.run(12), 1, "a crash every {uptime} s");
+    }
+}
+
+#[test]
+fn a_gap_that_release_0_4_reports_counts_like_that_of_a_kafka_broker() {
+    let encoded = [&300_i64.to_be_bytes()[..], &120_i64.to_be_bytes(), &[0, 0, 0]].concat();
+    let decoded = LogSummary::decode(&mut klamm_protocol::Decoder::new(&encoded));
+    assert_eq!(decoded, Some(log_with(300, &[]).with_gaps_unknown(true)));
 }
 
 #[test]
@@ -195,7 +233,7 @@ fn an_automatic_unclean_election_compares_the_running_replicas() {
     for version in [WITH_ELR, WITHOUT_ELR] {
         let mut outage = Outage::new(version, "unclean.leader.election.enable=true", &[2, 3]);
         outage.start(2, log(300));
-        outage.start(3, log_with(150, 150, &[(0, 0), (1, 100)]));
+        outage.start(3, log_with(150, &[(0, 0), (1, 100)]));
         assert_eq!(outage.run(8), 3);
     }
 }

@@ -1,9 +1,10 @@
 //! Describes the end of a replica's log, and finds the most complete log of a leaderless partition (decision 41).
 //!
 //! ```text
-//! end offset i64 │ intact end offset i64 │ may lack a marker i8 │ may hide a gap i8 │ count i8
+//! end offset i64 │ start of the first gap i64 │ unused i8 │ may have a gap i8 │ count i8
 //! per leader epoch: epoch i32 │ start offset i64
 //! ```
+//! Only release 0.4.0 reports the start of a gap. Other releases repeat the end offset.
 
 use std::fmt;
 
@@ -15,12 +16,8 @@ use crate::PartitionRegistration;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogSummary {
     pub end: Offset,
-    /// The start of the first gap that a power loss may have left, or `end` if there is none.
-    pub intact_end: Offset,
-    /// Whether a gap may have had a transaction marker. Such a log could expose aborted records.
-    may_lack_marker: bool,
-    /// Whether the log may have a gap below `intact_end`, because its broker does not report gaps.
-    may_hide_gap: bool,
+    /// Whether a power loss may have left a gap, because the broker does not sync a segment when it rolls it.
+    may_have_gap: bool,
     /// The last leader epochs that have records, with their start offsets, in increasing order.
     epochs: Vec<(LeaderEpoch, Offset)>,
 }
@@ -35,32 +32,19 @@ pub struct LogRanking<'a> {
 
 impl LogSummary {
     /// Summarizes a log. `epochs` are its leader epochs and their start offsets, in increasing order.
-    pub fn new(
-        end: Offset,
-        intact_end: Offset,
-        epochs: impl DoubleEndedIterator<Item = (LeaderEpoch, Offset)>,
-    ) -> Self {
+    pub fn new(end: Offset, epochs: impl DoubleEndedIterator<Item = (LeaderEpoch, Offset)>) -> Self {
         let with_records = epochs.rev().filter(|(_, start)| *start < end);
         let mut epochs: Vec<_> = with_records.take(EPOCHS_MAX).collect();
         epochs.reverse();
         Self {
             end,
-            intact_end: intact_end.min(end),
-            may_lack_marker: false,
-            may_hide_gap: false,
+            may_have_gap: false,
             epochs,
         }
     }
 
-    pub fn with_marker_in_doubt(self, may_lack_marker: bool) -> Self {
-        Self {
-            may_lack_marker,
-            ..self
-        }
-    }
-
-    pub fn with_gaps_unknown(self, may_hide_gap: bool) -> Self {
-        Self { may_hide_gap, ..self }
+    pub fn with_gaps_unknown(self, may_have_gap: bool) -> Self {
+        Self { may_have_gap, ..self }
     }
 
     /// Returns the leader epoch of the last record, or `None` if the log is empty or has an old message format.
@@ -86,24 +70,21 @@ impl LogSummary {
     }
 
     fn contains(&self, other: &Self) -> bool {
-        self.intact_end >= other.end && other.shared_end(self) == other.end
+        other.shared_end(self) == other.end
     }
 
     fn is_more_complete_than(&self, other: &Self) -> bool {
-        match self
-            .epoch_before(self.intact_end)
-            .zip(other.epoch_before(other.intact_end))
-        {
+        match self.last_epoch().zip(other.last_epoch()) {
             Some((own, others)) if own != others => own > others,
-            _ => (self.intact_end, self.end) > (other.intact_end, other.end),
+            _ => self.end > other.end,
         }
     }
 
     pub fn encode(&self, out: &mut Encoder) {
         out.i64(self.end.0);
-        out.i64(self.intact_end.0);
-        out.i8(self.may_lack_marker.into());
-        out.i8(self.may_hide_gap.into());
+        out.i64(self.end.0);
+        out.i8(0);
+        out.i8(self.may_have_gap.into());
         out.i8(self.epochs.len() as i8);
         for (epoch, start) in &self.epochs {
             out.i32(epoch.0);
@@ -115,19 +96,14 @@ impl LogSummary {
     pub fn decode(input: &mut Decoder<'_>) -> Option<Self> {
         let read_offset = |input: &mut Decoder<'_>| input.i64().ok().filter(|offset| *offset >= 0).map(Offset);
         let end = read_offset(input)?;
-        let intact_end = read_offset(input)?;
-        let may_lack_marker = input.i8().ok()? != 0;
-        let may_hide_gap = input.i8().ok()? != 0;
+        let gap_start = read_offset(input)?;
+        input.i8().ok()?;
+        let may_have_gap = input.i8().ok()? != 0 || gap_start < end;
         let mut epochs = Vec::new();
         for _ in 0..input.i8().ok()? {
             epochs.push((LeaderEpoch(input.i32().ok()?), read_offset(input)?));
         }
-        let summary = Self::new(end, intact_end, epochs.into_iter());
-        Some(
-            summary
-                .with_marker_in_doubt(may_lack_marker)
-                .with_gaps_unknown(may_hide_gap),
-        )
+        Some(Self::new(end, epochs.into_iter()).with_gaps_unknown(may_have_gap))
     }
 }
 
@@ -136,9 +112,6 @@ impl fmt::Display for LogSummary {
         write!(f, "ends at offset {}", self.end)?;
         if let Some(epoch) = self.last_epoch() {
             write!(f, " in leader epoch {epoch}")?;
-        }
-        if self.intact_end < self.end {
-            write!(f, " with a gap at offset {}", self.intact_end)?;
         }
         Ok(())
     }
@@ -161,7 +134,7 @@ impl<'a> LogRanking<'a> {
     /// Returns the replica with the most complete log, among those for which `log_of` returns one.
     ///
     /// The last leader had all committed records and can only have lost its tail. A log that diverges from it therefore has
-    /// no committed record to add, even if it ends in a later epoch. A log that may hide a gap could lack any record of the
+    /// no committed record to add, even if it ends in a later epoch. A log that may have a gap could lack any record of the
     /// first preference, which is Kafka's choice, so it wins only if that log is empty.
     pub fn most_complete<'l>(self, log_of: &dyn Fn(NodeId) -> Option<&'l LogSummary>) -> Option<NodeId> {
         let last_leader = match (self.isr, self.last_known_elr) {
@@ -173,8 +146,7 @@ impl<'a> LogRanking<'a> {
             .preference()
             .filter_map(|replica| Some((replica, log_of(replica)?)));
         let best = logs.reduce(|best, (replica, log)| {
-            let is_better = !log.may_lack_marker
-                && (is_first_empty || !log.may_hide_gap)
+            let is_better = (is_first_empty || !log.may_have_gap)
                 && log.is_more_complete_than(best.1)
                 && last_leader.is_none_or(|last| log.contains(last));
             if is_better { (replica, log) } else { best }

@@ -37,8 +37,6 @@ pub struct PartitionRegistration {
 #[derive(Clone, Copy, Debug, Default, Eq)]
 pub struct CleanEpochs {
     count: u8,
-    /// Whether the epoch before them is known to have started with an unclean election.
-    follows_unclean_election: bool,
 }
 
 /// Whether the leader was elected uncleanly and has not finished recovering (KIP-704).
@@ -119,20 +117,13 @@ impl PartitionRegistration {
         let is_recovered = state == LeaderRecoveryState::Recovered;
         // The end of a reassignment can add a replica to the ISR and elect it in one record.
         let is_failover = self.has_leader() && (was_in_sync || is_recovered);
-        if is_failover || leader == NodeId::NONE || self.elr.contains(&leader) {
-            let before = self.clean_epochs;
-            return CleanEpochs {
-                count: before.count.saturating_add(1),
-                follows_unclean_election: before.follows_unclean_election && before.count < u8::MAX,
-            };
-        }
-        // Without ELR, a Kafka controller does not record whether the last member of the ISR has crashed.
-        let is_unknown = was_in_sync && is_recovered && self.leader_recovery_state == state;
-        CleanEpochs {
-            count: 0,
-            // Only a replica that was removed earlier can have the records that a sole replica has lost.
-            follows_unclean_election: !is_unknown && self.replicas.len() > 1,
-        }
+        let is_clean = is_failover || leader == NodeId::NONE || self.elr.contains(&leader);
+        let count = if is_clean {
+            self.clean_epochs.count.saturating_add(1)
+        } else {
+            0
+        };
+        CleanEpochs { count }
     }
 
     /// Returns the record that restores this partition, omitting fields that `version` does not support.
@@ -170,17 +161,8 @@ impl PartitionRegistration {
 
     /// Returns whether the replayed records prove that no election after `epoch` has lost a committed record.
     pub fn has_only_clean_elections_after(&self, epoch: LeaderEpoch) -> bool {
-        (self.oldest_known_epoch()..=self.leader_epoch).contains(&epoch)
-    }
-
-    /// Returns whether the replayed records show an election after `epoch` that may have lost committed records.
-    pub fn has_unclean_election_after(&self, epoch: LeaderEpoch) -> bool {
-        self.clean_epochs.follows_unclean_election && epoch < self.oldest_known_epoch()
-    }
-
-    /// Returns the oldest epoch after which this node has replayed only clean elections.
-    pub fn oldest_known_epoch(&self) -> LeaderEpoch {
-        LeaderEpoch(self.leader_epoch.0.saturating_sub(i32::from(self.clean_epochs.count)))
+        let oldest = LeaderEpoch(self.leader_epoch.0.saturating_sub(i32::from(self.clean_epochs.count)));
+        (oldest..=self.leader_epoch).contains(&epoch)
     }
 
     pub fn preferred_leader(&self) -> NodeId {
@@ -285,13 +267,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_replayed_unclean_election_is_evidence_of_a_loss() {
+    fn only_replayed_elections_of_complete_replicas_are_clean() {
         for (case, leaders, expected) in [
-            ("failover", vec![2], (true, false)),
-            ("reassignment", vec![4], (true, false)),
-            ("eligible replica", vec![-1, 3], (true, false)),
-            ("restart without ELR", vec![-1, 1], (false, false)),
-            ("unclean election and failover", vec![-1, 4, 2], (false, true)),
+            ("failover", vec![2], true),
+            ("reassignment", vec![4], true),
+            ("eligible replica", vec![-1, 3], true),
+            ("restart without ELR", vec![-1, 1], false),
+            ("unclean election and failover", vec![-1, 4, 2], false),
         ] {
             let record = PartitionRecord {
                 partition_id: 0,
@@ -302,14 +284,9 @@ mod tests {
                 leader_epoch: 5,
                 ..Default::default()
             };
-            let verdict = |partition: &PartitionRegistration, epoch: LeaderEpoch| {
-                (
-                    partition.has_only_clean_elections_after(epoch),
-                    partition.has_unclean_election_after(epoch),
-                )
-            };
+            let verdict = PartitionRegistration::has_only_clean_elections_after;
             let mut partition = PartitionRegistration::from_record(&record).unwrap();
-            assert_eq!(verdict(&partition, LeaderEpoch(4)), (false, false), "snapshot");
+            assert!(!verdict(&partition, LeaderEpoch(4)), "snapshot");
             for leader in leaders {
                 let change = PartitionChangeRecord {
                     leader,

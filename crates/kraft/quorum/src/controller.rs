@@ -324,6 +324,7 @@ impl Driver {
             }
             CommittedData::Batches(batches) => {
                 for batch in batches {
+                    self.controller.set_append_time(batch.timestamp);
                     for (offset, record) in (batch.base_offset.0..).map(Offset).zip(&batch.records) {
                         self.controller.replay(offset, record);
                     }

@@ -31,11 +31,6 @@ pub(crate) use initial_value;
 pub(crate) struct LazyBox<T>(Option<Box<T>>);
 
 impl<T> LazyBox<T> {
-    /// Returns to the initial value.
-    pub(crate) fn reset(&mut self) {
-        self.0 = None;
-    }
-
     /// Returns the value only if it is allocated.
     pub(crate) fn allocated(&self) -> Option<&T> {
         self.0.as_deref()

@@ -64,11 +64,11 @@ pub use open_files::OpenFiles;
 pub use partition_dir::LogEnv;
 pub use partition_log::{
     ActiveProducer, AppendInfo, AppendOrigin, AppendSize, BatchValidator, CleanableRange, ClosePlan, CompactionGaps,
-    DiscardedSegment, DueFiles, FetchIsolation, FlushPlan, LeaderAppend, ListedOffset, LocalTransactions, LogHealth,
-    LogReader, LogSegments, LogSnapshot, LogStatus, LogView, MissingOffsets, MissingTopicId, OpenState, PartitionLog,
-    ReadInfo, ReadSearch, ReadStart, RebuiltSnapshot, Reconciliation, ReconciliationStep, RecoveryEvent,
-    RecoveryProgress, RemoteState, RetentionPlan, SegmentExport, SegmentIndexer, SegmentTotals, SnapshotReplay,
-    SnapshotSync, TailPart, TimeLookup, Writeback,
+    DueFiles, FetchIsolation, FlushPlan, LeaderAppend, ListedOffset, LocalTransactions, LogHealth, LogReader,
+    LogSegments, LogSnapshot, LogStatus, LogView, MissingOffsets, MissingTopicId, OpenState, PartitionLog, ReadInfo,
+    ReadSearch, ReadStart, RebuiltSnapshot, Reconciliation, ReconciliationStep, RecoveryEvent, RecoveryProgress,
+    RemoteState, RetentionPlan, SegmentExport, SegmentIndexer, SegmentTotals, SnapshotReplay, SnapshotSync, TailPart,
+    TimeLookup, Writeback,
 };
 pub use producer_count::ProducerCount;
 pub use producer_states::{ProducerStates, VerificationGuard};

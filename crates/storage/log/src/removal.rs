@@ -50,8 +50,6 @@ pub enum TruncationReason {
     LeaderEnd(Offset),
     /// The leader has reported this log start offset, and the log cannot continue from there.
     LeaderStart(Offset),
-    /// Recovery found a gap that the leader does not have.
-    SuspectRange,
     /// Remote storage has the log's records up to this offset.
     RemoteEnd(Offset),
     /// Recovery found an invalid batch at this offset.
@@ -107,7 +105,6 @@ impl TruncationReason {
                 leader.end_offset >= Offset::ZERO && offset >= leader.end_offset.min(own.end_offset)
             }
             Self::LeaderEnd(end) => end >= Offset::ZERO && offset >= end,
-            Self::SuspectRange => [log.suspect_offset(), log.trailing_gap_offset()].contains(&Some(offset)),
             Self::InvalidBatch(at) => offset >= at,
             Self::Quorum => is_metadata_log(log),
             Self::LeaderStart(_) | Self::RemoteEnd(_) | Self::CheckpointedStart(_) => false,
@@ -116,13 +113,13 @@ impl TruncationReason {
 
     /// Returns whether the evidence allows removing all records of `log` and restarting it at `offset`.
     pub(crate) fn justifies_restart(self, log: &PartitionLog, offset: Offset) -> bool {
-        let verified_end = log.suspect_offset().unwrap_or(log.log_end_offset());
+        let log_end = log.log_end_offset();
         match self {
-            Self::LeaderStart(start) => offset <= start && !(log.log_start_offset()..verified_end).contains(&start),
+            Self::LeaderStart(start) => offset <= start && !(log.log_start_offset()..log_end).contains(&start),
             Self::RemoteEnd(end) => log.config().tiering.is_some() && offset <= end,
             Self::CheckpointedStart(start) => offset == start,
             Self::Quorum => is_metadata_log(log),
-            Self::Diverged(_) | Self::LeaderEnd(_) | Self::SuspectRange | Self::InvalidBatch(_) => false,
+            Self::Diverged(_) | Self::LeaderEnd(_) | Self::InvalidBatch(_) => false,
         }
     }
 }
@@ -169,7 +166,6 @@ impl RemovalReason for TruncationReason {
             Self::Diverged(_) => "diverged",
             Self::LeaderEnd(_) => "leader-end",
             Self::LeaderStart(_) => "leader-start",
-            Self::SuspectRange => "suspect-range",
             Self::RemoteEnd(_) => "remote-end",
             Self::InvalidBatch(_) => "invalid-batch",
             Self::CheckpointedStart(_) => "checkpointed-start",
@@ -186,7 +182,6 @@ impl Display for TruncationReason {
             }
             Self::LeaderEnd(end) => write!(f, "the leader's log ends at offset {end}"),
             Self::LeaderStart(start) => write!(f, "the leader's log starts at offset {start}"),
-            Self::SuspectRange => f.write_str("an unclean shutdown may have left a gap there"),
             Self::RemoteEnd(end) => write!(f, "remote storage has the records before offset {end}"),
             Self::InvalidBatch(at) => write!(f, "recovery found an invalid batch at offset {at}"),
             Self::CheckpointedStart(start) => write!(f, "it ends below its checkpointed log start offset {start}"),

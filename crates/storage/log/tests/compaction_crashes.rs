@@ -11,7 +11,7 @@ use crate::simulated::{AppendFrom, create_log_dir, env, read_region};
 use klamm_builders::batches;
 use klamm_io::sim::{Fault, SimClock, SimDisk, SimRandom};
 use klamm_io::{Clock, Disk, Random};
-use klamm_log::{CleanableRange, TruncationReason::SuspectRange};
+use klamm_log::CleanableRange;
 use klamm_log::{CleaningStep, FetchIsolation, LogConfig, OpenState, PartitionLog, Result};
 use klamm_records::control::{ControlRecord, EndTransactionMarker};
 use klamm_records::{Batch, BatchBuilder, BatchSpec, Batches, Compression, CompressionType, DecompressionLimits};
@@ -188,10 +188,6 @@ fn check(disk: &SimDisk, model: &Model, context: &str) {
     };
     let clock = SimClock::manual(NOW);
     let mut log = open(disk, &clock, state).unwrap_or_else(|e| panic!("{context}: {e}"));
-    if let Some(suspect) = log.suspect_offset() {
-        // Truncate the suspect records, as a follower does once it reaches its leader.
-        log.truncate_to(suspect, SuspectRange).unwrap();
-    }
     let end = log.log_end_offset();
     assert!(
         end >= model.recovery_point,

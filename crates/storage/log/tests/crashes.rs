@@ -10,7 +10,7 @@ use klamm_builders::batches;
 use klamm_io::sim::{Fault, FaultKind, SimClock, SimDisk};
 use klamm_io::{Disk, OpenMode};
 use klamm_log::LogStartReason::DeleteRecords;
-use klamm_log::TruncationReason::{CheckpointedStart, LeaderEnd, SuspectRange};
+use klamm_log::TruncationReason::{CheckpointedStart, LeaderEnd};
 use klamm_log::{AppendOrigin, FetchIsolation, FlushPlan, LogConfig, LogError, OpenState, PartitionLog, Result};
 use klamm_records::{BatchBuilder, BatchSpec, Batches};
 use klamm_types::{LeaderEpoch, Offset, Timestamp};
@@ -157,11 +157,7 @@ fn check(disk: &SimDisk, model: &Model, context: &str) -> PartitionLog {
         log_start_offset: model.log_start,
         ..OpenState::default()
     };
-    let mut log = open(disk, state).unwrap_or_else(|e| panic!("{context}: {e}"));
-    if let Some(suspect) = log.suspect_offset() {
-        // Truncate the suspect records, as a follower does once it reaches its leader.
-        log.truncate_to(suspect, SuspectRange).unwrap();
-    }
+    let log = open(disk, state).unwrap_or_else(|e| panic!("{context}: {e}"));
     let start = log.log_start_offset();
     let end = log.log_end_offset();
     assert!(

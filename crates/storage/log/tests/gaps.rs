@@ -1,5 +1,4 @@
-//! Tests that recovery keeps every valid record, as Kafka does, and reports the offset from which a follower should fetch
-//! the log again.
+//! Tests that recovery keeps every valid record, as Kafka does, and that a power loss leaves no gap.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -8,8 +7,8 @@ use klamm_builders::batches;
 use klamm_io::sim::{SimClock, SimDisk};
 use klamm_io::{Disk, OpenMode};
 use klamm_log::TruncationReason::LeaderEnd;
-use klamm_log::{LogConfig, LogEnd, LogError, OpenState, PartitionLog, Result};
-use klamm_records::{BatchBuilder, BatchSpec};
+use klamm_log::{LogConfig, LogEnd, LogError, OpenState, PartitionLog, RecoveryEvent, Result};
+use klamm_records::{BatchBuilder, Batches};
 use klamm_types::{LeaderEpoch, Offset, Timestamp};
 
 use crate::simulated::{after_crash, after_shutdown, env};
@@ -18,6 +17,11 @@ const DIR: &str = "/logs/orders-0";
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
 
 fn open(disk: &SimDisk, state: OpenState) -> Result<PartitionLog> {
+    recover(disk, state).map(|(log, _)| log)
+}
+
+/// Also returns the first discontinuity.
+fn recover(disk: &SimDisk, state: OpenState) -> Result<(PartitionLog, Option<Offset>)> {
     let config = LogConfig {
         segment_bytes: 1_000,
         segment_index_bytes: 1_000,
@@ -26,23 +30,21 @@ fn open(disk: &SimDisk, state: OpenState) -> Result<PartitionLog> {
         ..LogConfig::default()
     };
     let env = env(disk, &SimClock::manual(NOW));
-    PartitionLog::open(env, Path::new(DIR), Arc::new(config), state)
+    let mut first = None;
+    let log = PartitionLog::open_with_progress(env.into(), Path::new(DIR), Arc::new(config), state, &mut |event| {
+        if let RecoveryEvent::Discontinuity(offset) = event {
+            first.get_or_insert(offset);
+        }
+    })?;
+    Ok((log, first))
 }
 
 /// Returns a disk with a closed log that has two batches per segment. Each batch is given as (offset, leader epoch).
-fn disk_with(batches: &[(i64, i32)]) -> SimDisk {
-    disk_with_specs(
-        batches
-            .iter()
-            .map(|(offset, epoch)| batches::replicated(Offset(*offset), *epoch)),
-    )
-}
-
-fn disk_with_specs(specs: impl IntoIterator<Item = BatchSpec>) -> SimDisk {
+fn disk_with(offsets: &[(i64, i32)]) -> SimDisk {
     let disk = SimDisk::new(1);
     let mut log = open(&disk, OpenState::default()).unwrap();
-    for spec in specs {
-        let mut builder = BatchBuilder::new(spec);
+    for (offset, epoch) in offsets {
+        let mut builder = BatchBuilder::new(batches::replicated(Offset(*offset), *epoch));
         builder.push(NOW, None, Some(&[7; 400]));
         log.append_as_follower(&builder.build(), LeaderEpoch(i32::MAX)).unwrap();
     }
@@ -60,80 +62,20 @@ const WITH_GAPS: [(i64, i32); 5] = [(0, 0), (1, 0), (9, 0), (10, 0), (20, 0)];
 
 #[test]
 fn recovery_never_truncates_at_a_gap() {
-    for (recovery_point, cleaned_to, suspect) in [
-        (0, Some(20), None),
-        (0, None, Some(2)),
-        (2, None, Some(2)),
-        (9, None, Some(11)),
-        (20, None, None),
-    ] {
-        let state = OpenState {
-            cleaned_to: cleaned_to.map(Offset),
-            ..unclean(recovery_point)
-        };
-        let log = open(&disk_with(&WITH_GAPS), state).unwrap();
+    for (recovery_point, expected) in [(0, Some(2)), (2, Some(2)), (9, Some(11)), (20, None)] {
+        let (log, discontinuity) = recover(&disk_with(&WITH_GAPS), unclean(recovery_point)).unwrap();
         assert_eq!(
-            (log.log_end_offset(), log.segments().count(), log.suspect_offset()),
-            (Offset(21), 3, suspect.map(Offset)),
-            "recovery point {recovery_point}, cleaned to {cleaned_to:?}"
+            (log.log_end_offset(), log.segments().count(), discontinuity),
+            (Offset(21), 3, expected.map(Offset)),
+            "recovery point {recovery_point}"
         );
     }
 }
 
 #[test]
-fn only_a_gap_inside_a_transaction_may_lack_a_marker() {
-    for (transaction_start, expected) in [(1, true), (9, false)] {
-        let specs = [0, 1, 9].map(|offset| {
-            let plain = batches::replicated(Offset(offset), 0);
-            let transactional = BatchSpec {
-                base_offset: plain.base_offset,
-                leader_epoch: plain.leader_epoch,
-                ..batches::transactional(7, 0, 0)
-            };
-            if offset == transaction_start {
-                transactional
-            } else {
-                plain
-            }
-        });
-        let mut log = open(&disk_with_specs(specs), unclean(0)).unwrap();
-        assert_eq!(log.may_lack_marker(), expected);
-        log.truncate_to(Offset(2), LeaderEnd(Offset(2))).unwrap();
-        assert!(!log.may_lack_marker());
-    }
-}
-
-#[test]
-fn accepting_one_gap_leaves_the_next_one_suspect() {
-    let mut log = open(&disk_with(&WITH_GAPS), unclean(0)).unwrap();
-    let first = log.suspect_range().unwrap();
-    log.accept_gaps_below(first.end);
-    assert_eq!((first.start, log.suspect_offset()), (Offset(2), Some(Offset(11))));
-}
-
-#[test]
 fn recovery_keeps_batches_of_an_older_leader_epoch() {
-    let log = open(&disk_with(&[(0, 7), (1, 7), (2, 0), (3, 0)]), unclean(0)).unwrap();
-    assert_eq!(
-        (log.log_end_offset(), log.suspect_offset()),
-        (Offset(4), Some(Offset(2)))
-    );
-}
-
-#[test]
-fn the_checkpoint_stays_below_a_suspect_gap_until_it_is_resolved() {
-    for truncates in [true, false] {
-        let mut log = open(&disk_with(&WITH_GAPS), unclean(9)).unwrap();
-        log.flush().unwrap();
-        assert_eq!(log.verified_recovery_point(), Offset(11));
-        if truncates {
-            log.truncate_to(Offset(11), LeaderEnd(Offset(11))).unwrap();
-        } else {
-            log.accept_suspect_records();
-        }
-        assert_eq!(log.suspect_offset(), None);
-        assert_eq!(log.verified_recovery_point(), Offset(if truncates { 11 } else { 21 }));
-    }
+    let (log, discontinuity) = recover(&disk_with(&[(0, 7), (1, 7), (2, 0), (3, 0)]), unclean(0)).unwrap();
+    assert_eq!((log.log_end_offset(), discontinuity), (Offset(4), Some(Offset(2))));
 }
 
 #[test]
@@ -286,25 +228,29 @@ fn a_lost_first_segment_does_not_advance_the_log_start_offset() {
     }
 }
 
-/// A roll syncs the directory first, so a later segment never outlives the name of an earlier one.
 #[test]
-fn a_power_loss_alone_never_advances_the_log_start_offset() {
+fn a_power_loss_leaves_a_prefix_of_the_log() {
     for seed in 0..200 {
         let disk = SimDisk::new(seed);
         let mut log = open(&disk, OpenState::default()).unwrap();
         disk.make_durable();
-        for offset in 0..3 {
+        for offset in 0..7 {
             let mut builder = BatchBuilder::new(batches::replicated(Offset(offset), 0));
             builder.push(NOW, None, Some(&[7; 400]));
             log.append_as_follower(&builder.build(), LeaderEpoch(0)).unwrap();
         }
-        assert_eq!(log.segments().count(), 2);
+        assert_eq!(log.segments().count(), 4);
         drop(log);
         disk.lose_power();
-        assert_eq!(
-            open(&disk, unclean(0)).unwrap().log_start_offset(),
-            Offset(0),
-            "seed {seed}"
-        );
+        let log = open(&disk, unclean(0)).unwrap();
+        let segments = disk
+            .list(Path::new(DIR))
+            .unwrap()
+            .into_iter()
+            .filter(|file| file.name.ends_with(".log"));
+        let bytes = Vec::from_iter(segments.flat_map(|file| disk.read(&Path::new(DIR).join(file.name)).unwrap()));
+        let offsets = Vec::from_iter(Batches::new(&bytes).map(|batch| batch.unwrap().base_offset().0));
+        assert_eq!(offsets, Vec::from_iter(0..log.log_end_offset().0), "seed {seed}");
+        assert!(offsets.len() >= 6, "seed {seed}");
     }
 }

@@ -51,37 +51,6 @@ fn a_disk_error_in_any_step_of_an_append_fails_the_log() {
 }
 
 #[test]
-fn truncated_batches_that_reappear_after_newer_ones_are_suspect() {
-    let fill = |fixture: &mut Fixture, epoch| {
-        while fixture.log.log_end_offset() < Offset(8) {
-            let append = leader_in_epoch(LeaderEpoch(epoch), AppendOrigin::Client);
-            let mut batch = batch(-1, -1, -1, NOW, false);
-            fixture.log.append_as_leader(&mut batch, append).unwrap();
-        }
-    };
-    let log_file = Path::new(DIR).join("00000000000000000000.log");
-    // Kafka and earlier Klamm releases do not sync a truncation, so after a power loss only some of the new batches may
-    // have replaced the old batches.
-    for (reached, end) in [(0, 8), (1, 4), (2, 6), (3, 8)] {
-        let mut fixture = Fixture::new(config());
-        fill(&mut fixture, 1);
-        let old = fixture.disk.read(&log_file).unwrap();
-        fixture.log.truncate_to(Offset(2), LeaderEnd(Offset(2))).unwrap();
-        fill(&mut fixture, 3);
-        let mut bytes = fixture.disk.read(&log_file).unwrap();
-        let length = bytes.len() / 4 * (1 + reached);
-        bytes.splice(length.., old.into_iter().skip(length));
-        let file = fixture.disk.open(&log_file, OpenMode::ReadWrite).unwrap();
-        file.write_all_at(&bytes, 0).unwrap();
-        fixture.disk.make_durable();
-        fixture.disk.lose_power();
-        fixture.reopen(OpenState::default());
-        let verified_end = fixture.log.suspect_offset().unwrap_or(fixture.log.log_end_offset());
-        assert_eq!(verified_end, Offset(end), "{reached} reached the disk");
-    }
-}
-
-#[test]
 fn recovery_truncates_a_batch_with_a_zeroed_base_offset() {
     let mut fixture = Fixture::new(config());
     fixture.fill(2);
@@ -199,21 +168,20 @@ fn after_a_kill_only_the_unflushed_end_is_read() {
         if let RecoveryEvent::Reading(progress) = event {
             read.push(progress.base_offset);
         }
-        Ok(())
     });
     assert_eq!(log.unwrap().log_end_offset(), end);
     assert!(read.len() <= 2 && read[0] == checkpoint, "{read:?}");
 }
 
 #[test]
-fn a_roll_does_not_sync_if_background_flushes_keep_up() {
+fn a_roll_syncs_only_the_records_if_background_flushes_keep_up() {
     let mut fixture = Fixture::small();
     for _ in 0..20 {
-        for op in [DiskOp::Sync, DiskOp::SyncDir] {
-            fixture.disk.inject(Fault::once(op, FaultKind::Io));
-        }
+        // The first sync is that of the old segment.
+        fixture.disk.inject(Fault::once(DiskOp::Sync, FaultKind::Io).after(1));
+        fixture.disk.inject(Fault::once(DiskOp::SyncDir, FaultKind::Io));
         fixture.fill(1);
-        assert_eq!(fixture.disk.faults(), 2, "a sync was tried");
+        assert_eq!(fixture.disk.faults(), 2, "another sync was tried");
         fixture.disk.clear_faults();
         while let Some(plan) = fixture.log.start_flush_sealed().unwrap() {
             fixture.log.finish_flush(&plan, plan.run()).unwrap();

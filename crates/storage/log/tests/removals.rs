@@ -23,7 +23,6 @@ fn a_step_without_matching_evidence_changes_nothing() {
         TruncationReason::LeaderEnd(Offset::UNKNOWN),
         TruncationReason::LeaderStart(Offset(4)),
         TruncationReason::RemoteEnd(Offset(20)),
-        TruncationReason::SuspectRange,
         TruncationReason::Quorum,
     ] {
         let results = [

@@ -45,7 +45,7 @@ private_tags! {
         STORAGE_PROBLEMS_TAG = 0x4b64;
     }
     Fetch {
-        /// A field of a partition in the response to a follower: the leader epoch of the last unclean election, as an INT32.
+        /// Reserved: release 0.4.0 sends the leader epoch of the last unclean election to followers in this field.
         UNCLEAN_EPOCH_TAG = 0x4b65;
     }
     ListOffsets {

@@ -162,7 +162,7 @@ fn leaderless(unhealthy: &[UnhealthyPartition<'_>]) -> Vec<ElectionPreview> {
         .filter(|entry| !entry.registration.has_leader() && entry.registration.replicas.len() > 1);
     let previews = entries.map(|entry| {
         let name = TopicPartition::new(&entry.topic.name, entry.partition.0);
-        ElectionPreview::new(name, LogRanking::of(entry.registration))
+        ElectionPreview::new(name, LogRanking::of(entry.registration), &entry.registration.elr)
     });
     previews.collect()
 }
@@ -173,7 +173,7 @@ fn candidates(previews: &[ElectionPreview]) -> Markup {
             tr {
                 td.name { (topic_link(&preview.name.topic)) }
                 td.n { (preview.name.partition) }
-                td.prose { @for sentence in preview.describe() { div { (sentence) "." } } }
+                td.prose { @for sentence in preview.describe_wait().into_iter().chain(preview.describe()) { div { (sentence) "." } } }
             }
         }
     };

@@ -47,7 +47,7 @@ pub(super) struct BrokerStatus {
     /// The set-aside records and the missing segments, which become notes of the status.
     #[serde(skip)]
     pub(super) storage_notes: Vec<String>,
-    /// The uncopied and unrestorable gaps and the records that cannot be set aside, which become problems of the status.
+    /// The problems with gaps and set-aside space, which only brokers of release 0.4.0 report.
     #[serde(skip)]
     pub(super) storage_problems: Vec<String>,
     #[serde(flatten)]

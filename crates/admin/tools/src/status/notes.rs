@@ -47,7 +47,10 @@ pub(super) async fn read_candidates(
     match election_preview::read(admin, Some(partitions), live).await {
         Ok(previews) => previews
             .iter()
-            .map(|preview| format!("{} has no leader. {}", preview.name, preview.describe().join(". ")))
+            .map(|preview| {
+                let sentences = Vec::from_iter(preview.describe_wait().into_iter().chain(preview.describe()));
+                format!("{} has no leader. {}", preview.name, sentences.join(". "))
+            })
             .collect(),
         Err(error) => vec![format!(
             "The logs of the partitions without a leader are unknown: {}",

@@ -81,7 +81,7 @@ keys! {
     /// Space in each log directory for the records that a replica sets aside because its leader lacks them. With 0, they are
     /// discarded as in Kafka.
     KLAMM_SET_ASIDE_MAX_BYTES: i64 = medium("klamm.set.aside.max.bytes", "1073741824").at_least(0).internal();
-    /// Time after which uncommitted and reconciled set-aside records are deleted.
+    /// Time after which set-aside records are deleted, unless they go sooner with their topic or its deleted records.
     KLAMM_SET_ASIDE_RETENTION_MS: i64 = low("klamm.set.aside.retention.ms", "604800000").at_least(1).internal();
     /// Whether the log cleaner, which compacts logs, is enabled.
     LOG_CLEANER_ENABLE: bool = medium("log.cleaner.enable", "true");

@@ -133,10 +133,6 @@ impl Job {
         from: Offset,
         has_deletion_failed: bool,
     ) -> Result<bool> {
-        // After the upload, local retention would delete the records that a follower has in the gap.
-        if self.workers.context.replicas.has_uncopied_gaps(&replica.0) {
-            return Ok(false);
-        }
         let io = &self.workers.context.io;
         let log = view.log.clone();
         let now = io.clock.wall();
@@ -161,7 +157,7 @@ impl Job {
             .upload(replica, view, from, &mut self.abandoned)
             .await;
         self.steps_since_failure = uploaded.is_err().then_some(0);
-        uploaded
+        uploaded.map(|()| true)
     }
 
     /// Deletes the segments of a topic that does not exist, if this broker has seen its deletion.

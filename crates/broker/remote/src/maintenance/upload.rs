@@ -41,14 +41,13 @@ impl Uploader {
     }
 
     /// Uploads the segment that contains `from`. After a failure, `abandoned` has the upload if it can never finish.
-    /// Returns `false` if the upload must wait, because local retention could then delete the only copy of the records in a gap.
     pub(super) async fn upload(
         &self,
         replica: &TieredReplica,
         view: &ReplicaView,
         from: Offset,
         abandoned: &mut Option<RemoteSegment>,
-    ) -> Result<bool> {
+    ) -> Result<()> {
         let Context { replicas, metrics, .. } = &*self.context;
         let concurrency = replicas.config().get(keys::REMOTE_LOG_MANAGER_COPIER_THREAD_POOL_SIZE);
         let _slot = self.slots.acquire(1, concurrency).await;
@@ -61,28 +60,20 @@ impl Uploader {
         let upload = async {
             let export = self.on_disk(replica, move || SegmentExport::open(&log, from)).await?;
             let export = export.ok_or(TieringError::NotLeader)?;
-            let scan_start = replicas.gap_scan_start(&replica.0, from);
-            let scan = move || export.find_gaps(scan_start).map(|gaps| (export, gaps));
-            let scanned = self.on_disk(replica, scan).await;
             if !replica.still_leads(view) {
                 return Err(TieringError::NotLeader);
             }
-            let (export, gaps) = scanned?;
-            if !replicas.copy_gaps_before_upload(&replica.0, view.leader_epoch, gaps) {
-                return Ok(None);
-            }
-            self.upload_export(replica, view, export, abandoned).await.map(Some)
+            self.upload_export(replica, view, export, abandoned).await
         };
         match upload.await {
-            Ok(None) => return Ok(false),
-            Ok(Some(bytes)) => metrics.count(topic, Event::CopyBytes, bytes.into()),
+            Ok(bytes) => metrics.count(topic, Event::CopyBytes, bytes.into()),
             Err(TieringError::NotLeader) => return Err(TieringError::NotLeader),
             Err(error) => {
                 metrics.count(topic, Event::CopyError, 1);
                 return Err(error);
             }
         }
-        Ok(true)
+        Ok(())
     }
 
     /// Returns the size of the segment.

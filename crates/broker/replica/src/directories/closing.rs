@@ -105,10 +105,6 @@ impl LogCloser {
         for (partition, plan) in partitions.into_iter().zip(&plans) {
             self.failures
                 .run_on_log(blocking, partition, |log| log.finish_close(plan, Ok(())));
-            // Only another recovery finds the gap again, and the replica must not report a complete log.
-            if partition.inspect(|log| log.status().suspect_offset.is_some()) == Some(true) {
-                own.mark_unclosed();
-            }
         }
     }
 

@@ -15,7 +15,6 @@ use klamm_io::Disk;
 use klamm_log::{
     CleanShutdown, DirKind, LogDir, LogError, LogSnapshot, OffsetCheckpoint, Offsets, OpenState, partition_metadata,
 };
-use klamm_records::BatchHeader;
 use klamm_types::{Offset, TopicPartition, Uuid};
 use parking_lot::Mutex;
 
@@ -63,7 +62,7 @@ struct StartupState {
     /// Directories that were renamed for deletion but not yet removed at shutdown.
     deleted: Vec<PathBuf>,
     /// Stray directories that have not been measured yet.
-    strays: Vec<(PathBuf, Option<BatchHeader>)>,
+    strays: Vec<PathBuf>,
     recovery_points: Offsets,
     log_starts: Offsets,
     high_watermarks: Offsets,
@@ -86,7 +85,7 @@ impl Directory {
                 }
                 DirKind::Future => futures.push((entry.name.topic_partition, entry.path)),
                 DirKind::Delete => deleted.push(entry.path),
-                DirKind::Stray => strays.push((entry.path, None)),
+                DirKind::Stray => strays.push(entry.path),
             }
         }
         let mut found = StartupState {
@@ -227,7 +226,7 @@ impl Directory {
         found.damaged.insert(partition.clone());
         found
             .recovery_points
-            .insert(partition.clone(), log.status().verified_recovery_point);
+            .insert(partition.clone(), log.status().recovery_point);
         found.log_starts.insert(partition.clone(), log.log_start_offset());
     }
 
@@ -438,13 +437,12 @@ impl Directory {
         })
     }
 
-    /// Adds a stray directory. `last_unproven` is the last batch that the replicas may lack, or `None` if they may lack any.
-    pub(crate) fn add_stray(&self, path: PathBuf, last_unproven: Option<BatchHeader>) {
-        self.found.lock().strays.push((path, last_unproven));
+    pub(crate) fn add_stray(&self, path: PathBuf) {
+        self.found.lock().strays.push(path);
     }
 
     /// Takes the stray directories that were found at startup or added since the last call.
-    pub(crate) fn take_strays(&self) -> Vec<(PathBuf, Option<BatchHeader>)> {
+    pub(crate) fn take_strays(&self) -> Vec<PathBuf> {
         std::mem::take(&mut self.found.lock().strays)
     }
 

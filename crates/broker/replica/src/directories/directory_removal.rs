@@ -1,14 +1,14 @@
 //! The reasons for which a partition directory is deleted or renamed to a stray, with their evidence (decision 24).
 //!
 //! Deletion needs a metadata change that this broker has applied, or a complete copy elsewhere. A directory that the metadata
-//! merely does not list can only become a stray, and so can a reassigned log that has records from before an unclean election.
+//! merely does not list can only become a stray.
 
 use std::fmt::{self, Display, Formatter};
 use std::path::PathBuf;
 
 use klamm_log::RemovalReason;
 use klamm_metadata::MetadataImage;
-use klamm_types::{LeaderEpoch, NodeId, Offset, PartitionEpoch, PartitionId, Uuid};
+use klamm_types::{NodeId, Offset, PartitionEpoch, PartitionId, Uuid};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum DeletionReason {
@@ -18,8 +18,6 @@ pub(crate) enum DeletionReason {
     Reassigned {
         partition_epoch: PartitionEpoch,
         replicas: Vec<NodeId>,
-        /// The oldest leader epoch whose committed records those replicas are proven to have.
-        clean_since: LeaderEpoch,
     },
     /// A future log in this log directory has durably replaced the log.
     Moved {
@@ -49,12 +47,6 @@ pub(crate) enum StrayReason {
         current: Uuid,
     },
     IncompleteFuture,
-    /// The replica was reassigned, and an election may have lost some of its records below this offset.
-    UnprovenElection {
-        end: Offset,
-    },
-    /// The directory may have batches that a reconciliation has removed, and that are not set aside.
-    RemovedBatches,
 }
 
 impl DeletionReason {
@@ -63,7 +55,6 @@ impl DeletionReason {
         image: &MetadataImage,
         (topic_id, partition): (Uuid, PartitionId),
         node: NodeId,
-        clean_since: LeaderEpoch,
     ) -> Option<Self> {
         match image.topics.partition(topic_id, partition) {
             None => Some(Self::TopicDeleted { topic_id }),
@@ -71,7 +62,6 @@ impl DeletionReason {
             Some(registration) => Some(Self::Reassigned {
                 partition_epoch: registration.partition_epoch,
                 replicas: registration.replicas.to_vec(),
-                clean_since,
             }),
         }
     }
@@ -99,7 +89,6 @@ impl Display for DeletionReason {
             Self::Reassigned {
                 partition_epoch,
                 replicas,
-                ..
             } => {
                 let replicas: Vec<i32> = replicas.iter().map(|replica| replica.0).collect();
                 write!(
@@ -134,8 +123,6 @@ impl RemovalReason for StrayReason {
             Self::OtherTopic { .. } => "other-topic",
             Self::Duplicate { .. } => "duplicate",
             Self::IncompleteFuture => "incomplete-future",
-            Self::UnprovenElection { .. } => "unproven-election",
-            Self::RemovedBatches => "removed-batches",
         }
     }
 }
@@ -148,11 +135,6 @@ impl Display for StrayReason {
                 write!(f, "it does not have the topic ID {expected}, so its records may belong to a deleted topic")
             }
             Self::Duplicate { current } => write!(f, "the replica is in log directory {current}"),
-            Self::UnprovenElection { end } => write!(
-                f,
-                "an election may have lost some of its records below offset {end}. It is deleted if all replicas have them"
-            ),
-            Self::RemovedBatches => f.write_str("it may have *.removed files with records that no replica has"),
             Self::IncompleteFuture => f.write_str(
                 "it is an incomplete copy from a missing log directory. If that directory still exists, add it back to log.dirs",
             ),

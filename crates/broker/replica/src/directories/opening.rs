@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use klamm_config::keys;
 use klamm_io::{Disk, TaskKind, watch};
-use klamm_log::{LogError, MissingTopicId, PartitionLog, RecoveryEvent, TruncationReason, partition_metadata};
+use klamm_log::{LogError, MissingTopicId, PartitionLog, RecoveryEvent, partition_metadata};
 use klamm_metadata::{MetadataImage, PartitionRegistration};
 use klamm_types::{LeaderEpoch, NodeId, Offset, TopicPartition, Uuid};
 use parking_lot::Mutex;
@@ -21,8 +21,7 @@ use crate::directories::loading::{LoadProgress, LoadingStatus, OpenOutcome};
 use crate::directories::log_directories::LogDirectories;
 use crate::directories::moves::DirectoryMoves;
 use crate::directories::strays::StrayDirectories;
-use crate::fetcher::set_aside::SetAsideRecords;
-use crate::maintenance::{Checkpointer, GapCopier};
+use crate::maintenance::Checkpointer;
 use crate::metadata::metadata_state::MetadataState;
 use crate::metadata::topic_table::TopicTable;
 use crate::partition::{FlushQueue, Partition};
@@ -59,7 +58,6 @@ pub(crate) struct Opening {
     expected_epoch: Option<LeaderEpoch>,
     /// Whether the controller may elect this replica as leader on the assumption that it still has its records.
     is_electable: bool,
-    is_replicated: bool,
     /// Whether a missing partition directory is created only with the first record.
     defers_directory: bool,
     settings: TopicSettings,
@@ -153,7 +151,6 @@ impl<'a> OpenPlan<'a> {
             destination,
             expected_epoch,
             is_electable,
-            is_replicated: registration.replicas.len() > 1,
             defers_directory: self.defers_directories,
             settings: settings.clone(),
         });
@@ -227,8 +224,6 @@ pub(crate) struct LogOpener {
     pub(crate) moves: Arc<DirectoryMoves>,
     pub(crate) strays: Arc<StrayDirectories>,
     pub(crate) incomplete_logs: Arc<IncompleteLogs>,
-    pub(crate) gap_copier: Arc<GapCopier>,
-    pub(crate) set_aside: Arc<SetAsideRecords>,
     pub(crate) flush_queue: Arc<FlushQueue>,
     pub(crate) checkpointer: Arc<Checkpointer>,
     pub(crate) failures: Arc<FailureHandler>,
@@ -409,7 +404,6 @@ impl LogOpener {
         let known = directory.high_watermark(name);
         log.set_high_watermark(known.max(log.log_start_offset()).min(log.log_end_offset()));
         let config = opening.settings.1;
-        let gaps = log.suspect_gaps();
         let partition = Partition::new(
             name.clone(),
             opening.topic_id,
@@ -419,9 +413,7 @@ impl LogOpener {
             config,
             self.flush_queue.clone(),
         );
-        let partition = Arc::new(partition);
-        self.gap_copier.watch(&partition, gaps);
-        Ok(partition)
+        Ok(Arc::new(partition))
     }
 
     fn open_log(&self, opening: &Opening, progress: &LoadProgress) -> Result<PartitionLog, LogError> {
@@ -444,21 +436,11 @@ impl LogOpener {
             // `partition.metadata` was synced with the first flush, so a power loss cannot explain its absence.
             state.missing_topic_id = MissingTopicId::Assign;
         }
-        let mut log = PartitionLog::open_with_progress(env, &path, log_config, state, &mut |event| match event {
-            RecoveryEvent::Reading(recovery) => {
+        PartitionLog::open_with_progress(env, &path, log_config, state, &mut |event| {
+            if let RecoveryEvent::Reading(recovery) = event {
                 log_progress(progress.recovering(name, recovery));
-                Ok(())
             }
-            RecoveryEvent::Discarding(segment) => {
-                let dir = directory.log_dir().path();
-                self.set_aside.adopt_segment(dir, (name, opening.topic_id), &segment)
-            }
-        })?;
-        // Such a log would win an election with offsets that it lacks, and no follower could ever fetch up to its end.
-        if let Some(offset) = log.trailing_gap_offset().filter(|_| opening.is_replicated) {
-            log.truncate_to(offset, TruncationReason::SuspectRange)?;
-        }
-        Ok(log)
+        })
     }
 }
 

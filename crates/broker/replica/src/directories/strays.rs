@@ -154,7 +154,7 @@ impl StrayDirectories {
         self.context.removals().record(&reason);
         let to = from.with_file_name(to);
         Directory::rename(&*self.context.io.disk, from, &to)?;
-        directory.add_stray(to, None);
+        directory.add_stray(to);
         Ok(())
     }
 }

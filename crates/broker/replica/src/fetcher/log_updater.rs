@@ -42,8 +42,6 @@ impl LogUpdater<'_> {
         if PendingTruncation::exists_for(partition) {
             return Outcome::Pause;
         }
-        let elections = &self.fetchers.set_aside.elections;
-        elections.apply_report(partition, &data.unknown_tagged_fields);
         match ErrorCode(data.error_code) {
             ErrorCode::NONE => {}
             ErrorCode::OFFSET_OUT_OF_RANGE => return self.reset(partition, position).await,
@@ -60,22 +58,11 @@ impl LogUpdater<'_> {
         if partition.try_commit_fetched(self.id.leader, &fetched, &*self.fetchers.context.io.clock) {
             return Outcome::Committed;
         }
-        let shared_end = fetched
-            .diverging
-            .map_or(position.offset, |leader| leader.end_offset.min(position.offset));
-        let shares_no_record = position.log_start < shared_end && shared_end <= fetched.log_start;
-        if shares_no_record && !self.copy_uncompared_log(partition, position).await {
-            return Outcome::Pause;
-        }
         self.fetchers
             .count_fetched(partition, self.id.kind, fetched.records.len() as u64);
         let appended = partition.append_fetched(&fetched, &self.fetchers.context.io.clock);
         match appended.result().await {
-            Ok(FollowerStep::Append) => {
-                elections.clear_uncompared(partition, position);
-                Outcome::Done
-            }
-            Ok(FollowerStep::Retry) => Outcome::Done,
+            Ok(FollowerStep::Append | FollowerStep::Retry) => Outcome::Done,
             Ok(FollowerStep::MarkGap) => {
                 self.on_disk(partition, move |blocking, partition| {
                     partition.follower_log(position).mark_gap(blocking)
@@ -90,18 +77,15 @@ impl LogUpdater<'_> {
                 self.on_disk(partition, append).await
             }
             Ok(FollowerStep::Truncate(offset, reason)) => {
-                if fetched.diverging.is_some() && !self.fetchers.set_aside.is_blocked(partition) {
+                if fetched.diverging.is_some() {
                     tracing::info!(
                         target: "kafka.server.ReplicaFetcherThread",
                         "Truncating partition {} to {offset} due to leader epoch {} which ends at {}",
                         partition.name(), data.diverging_epoch.epoch, data.diverging_epoch.end_offset
                     );
                 }
-                let set_aside = self.fetchers.set_aside.clone();
-                let truncate = move |blocking, partition: &Partition| {
-                    set_aside.truncate(blocking, partition, position, offset, reason)
-                };
-                self.on_disk(partition, truncate).await
+                self.truncate(partition, position, (offset, reason), fetched.log_start)
+                    .await
             }
             Err(error) => self.handle_error(partition, &error),
         }
@@ -119,20 +103,15 @@ impl LogUpdater<'_> {
                 partition.name(), position.offset
             );
             let reason = TruncationReason::LeaderEnd(leader_end);
-            let set_aside = self.fetchers.set_aside.clone();
-            let truncate = move |blocking, partition: &Partition| {
-                set_aside.truncate(blocking, partition, position, leader_end, reason)
-            };
-            return self.on_disk(partition, truncate).await;
+            return self
+                .truncate(partition, position, (leader_end, reason), Offset::UNKNOWN)
+                .await;
         }
         let Some(leader_start) = self.leader(partition, position).log_start().await else {
             return Outcome::Pause;
         };
         if leader_start <= position.offset {
             // The leader's log has grown in the meantime.
-            return Outcome::Pause;
-        }
-        if !self.copy_uncompared_log(partition, position).await {
             return Outcome::Pause;
         }
         tracing::warn!(
@@ -147,19 +126,19 @@ impl LogUpdater<'_> {
         self.on_disk(partition, truncate_fully).await
     }
 
-    /// Prepares the removal of a log that shares no offset with the leader's, which therefore has no epochs to compare.
-    /// Returns whether the log may be removed.
-    async fn copy_uncompared_log(&self, partition: &Arc<Partition>, position: FetchPosition) -> bool {
+    async fn truncate(
+        &self,
+        partition: &Arc<Partition>,
+        position: FetchPosition,
+        (offset, reason): (Offset, TruncationReason),
+        leader_start: Offset,
+    ) -> Outcome {
         let set_aside = self.fetchers.set_aside.clone();
-        if !set_aside.is_uncompared(partition, position) {
-            return true;
-        }
-        let copy = move |blocking, partition: &Partition| {
-            set_aside
-                .copy_uncompared_log(blocking, partition, position)
-                .map(|()| false)
+        let truncate = move |blocking, partition: &Partition| {
+            set_aside.copy_tail(blocking, partition, position, offset, leader_start);
+            partition.follower_log(position).truncate(blocking, offset, reason)
         };
-        matches!(self.on_disk(partition, copy).await, Outcome::Done)
+        self.on_disk(partition, truncate).await
     }
 
     /// Handles `OFFSET_MOVED_TO_TIERED_STORAGE` by restarting the log at the end of a remote segment. The partition backs off
@@ -182,9 +161,6 @@ impl LogUpdater<'_> {
         else {
             return Outcome::Pause;
         };
-        if position.offset <= state.log_start_offset && !self.copy_uncompared_log(partition, position).await {
-            return Outcome::Pause;
-        }
         let restart = move |blocking, partition: &Partition| {
             partition.follower_log(position).restart_after_remote(blocking, &state)
         };

@@ -224,20 +224,12 @@ impl<'a> Attempt<'a> {
         }
         let set_aside = self.fetchers.set_aside.clone();
         let adopt = move |_, partition: &Partition| {
-            let kept = review.kept_files().iter().cloned();
-            Some(Ok(Vec::from_iter(
-                kept.map(|file| set_aside.adopt(partition, &file).unwrap_or(file)),
-            )))
+            for file in review.kept_files() {
+                set_aside.adopt(partition, file);
+            }
+            Some(Ok(()))
         };
-        let files = self.on_disk(adopt).await?;
-        if let Some(file) = files.first() {
-            tracing::warn!(
-                partition = %self.partition.name(), first = %file.display(), files = files.len(),
-                "set aside records that the leader lacks. They were deleted or aborted while this replica was away, unless the \
-                 leader has lost a segment"
-            );
-        }
-        Ok(())
+        self.on_disk(adopt).await
     }
 
     /// Swaps a segment into the log once the records that supersede the removed ones are durable in it.

@@ -339,7 +339,7 @@ impl<'a> LogEntries<'a> {
             name: partition.name(),
             directory,
             high_watermark: log.high_watermark(),
-            recovery_point: log.status().verified_recovery_point,
+            recovery_point: log.status().recovery_point,
             log_start: log.status().has_explicit_log_start.then(|| log.log_start_offset()),
             cleaned_to: log.status().cleaned_to,
         })

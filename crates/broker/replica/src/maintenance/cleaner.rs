@@ -237,8 +237,8 @@ impl Cleaner {
         online.any(|directory| directory.has_future(partition.name())) || self.move_table.copy_of(partition).is_some()
     }
 
-    /// Flushes the log and checkpoints its recovery point before offsets are removed from it, because recovery treats a gap
-    /// above that point as data loss. Returns `false` if the checkpoint was not written.
+    /// Flushes the log and checkpoints its recovery point before offsets are removed from it, so that the records which
+    /// supersede them survive a power loss. Returns `false` if the checkpoint was not written.
     pub(crate) fn prepare_removal(&self, blocking: Blocking, partition: &Partition) -> bool {
         self.flusher.flush(blocking, partition);
         let unwritten = self.checkpointer.checkpoint_recovery_points();

@@ -1,7 +1,7 @@
 //! Deletes the directories of logs that no longer belong to a replica.
 //!
 //! As in Kafka, a directory is renamed immediately and removed after a delay. A reader with an open file can continue, and
-//! the name is free for a recreated topic. A directory that may have the only copy of some records becomes a stray instead.
+//! the name is free for a recreated topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -9,15 +9,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_io::Monotonic;
-use klamm_log::{DirKind, LogError, PartitionLog, RemovedBatchReview, TailPart, marked_dir_name};
-use klamm_types::{LeaderEpoch, Offset, TopicPartition, Uuid};
+use klamm_log::{DirKind, LogError, PartitionLog, marked_dir_name};
+use klamm_types::{TopicPartition, Uuid};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::Checkpointer;
 use crate::context::BrokerContext;
 use crate::directories::directory::Directory;
-use crate::directories::directory_removal::{DeletionReason, StrayReason};
+use crate::directories::directory_removal::DeletionReason;
 use crate::directories::log_directories::LogDirectories;
 
 /// Renames the directories of deleted logs, and removes them once their delay has passed.
@@ -126,13 +126,9 @@ impl LogDeleter {
         }
     }
 
-    /// Renames the log's directory and schedules its removal, unless it must become a stray. Blocks on disk I/O.
+    /// Renames the log's directory and schedules its removal. Blocks on disk I/O.
     pub(crate) fn delete(&self, mut log: PartitionLog, reason: &DeletionReason) {
         if !log.has_dir() {
-            return;
-        }
-        if let Some(objection) = self.reason_to_keep(&log, reason) {
-            self.keep_as_stray(log, objection);
             return;
         }
         self.announce(log.topic_partition(), log.dir(), reason);
@@ -145,42 +141,6 @@ impl LogDeleter {
                 }
             }
             Err(e) => tracing::error!(dir = %log.dir().display(), error = %e, "cannot mark a log for deletion"),
-        }
-    }
-
-    /// Returns `None` if `reason` covers all records in the log's directory.
-    fn reason_to_keep(&self, log: &PartitionLog, reason: &DeletionReason) -> Option<StrayReason> {
-        let unproven_end = match reason {
-            DeletionReason::Reassigned { clean_since, .. } => end_of_records_before(log, *clean_since),
-            DeletionReason::Moved { .. } => None,
-            DeletionReason::TopicDeleted { .. }
-            | DeletionReason::MoveAbandoned { .. }
-            | DeletionReason::EmptyFuture
-            | DeletionReason::Replicated { .. } => return None,
-        };
-        if RemovedBatchReview::has_files(&*self.context.io.disk, log.dir()).unwrap_or(true) {
-            return Some(StrayReason::RemovedBatches);
-        }
-        unproven_end.map(|end| StrayReason::UnprovenElection { end })
-    }
-
-    fn keep_as_stray(&self, mut log: PartitionLog, reason: StrayReason) {
-        // The later records need no comparison, and those of a former leader can end with an uncommitted tail.
-        let last_unproven = match reason {
-            StrayReason::UnprovenElection { end } => TailPart::first_header_from(&log, end - 1).ok().flatten(),
-            _ => None,
-        };
-        if let Err(error) = log.mark_stray(self.context.io.random.uuid()) {
-            tracing::error!(dir = %log.dir().display(), %error, "cannot rename an unused log to a stray; check the disk and restart");
-            return;
-        }
-        tracing::warn!(
-            target: "kafka.log.LogManager",
-            "Keeping the log of {} in {} because {reason}", log.topic_partition(), log.dir().display()
-        );
-        self.context.removals().record(&reason);
-        if let Some(directory) = self.directories.containing(log.dir()) {
-            directory.add_stray(log.dir().to_owned(), last_unproven);
         }
     }
 
@@ -223,12 +183,4 @@ impl LogDeleter {
             .map(|(_, dir)| dir)
             .collect()
     }
-}
-
-/// Returns the end of the log's local records from the leader epochs before `epoch`, or `None` if it has none.
-fn end_of_records_before(log: &PartitionLog, epoch: LeaderEpoch) -> Option<Offset> {
-    let later = log.epochs().entries().iter().find(|entry| entry.epoch >= epoch);
-    let end = later.map_or(log.log_end_offset(), |entry| entry.start_offset);
-    let start = log.local_start_offset().max(log.log_start_offset());
-    (epoch != LeaderEpoch::NONE && start < end).then_some(end)
 }

@@ -39,19 +39,6 @@ impl MissingSegments {
         }
     }
 
-    pub(crate) fn partitions(&self) -> Vec<Arc<Partition>> {
-        self.0
-            .lock()
-            .values()
-            .filter_map(|(partition, _)| partition.upgrade())
-            .collect()
-    }
-
-    /// Returns the result of the last check of a log.
-    pub(crate) fn get(&self, partition: &Partition) -> Option<MissingOffsets> {
-        self.0.lock().get(partition.name()).map(|(_, missing)| missing.clone())
-    }
-
     /// Returns one clause for each affected replica, unless retention has passed its missing offsets.
     pub(crate) fn describe(&self) -> Vec<String> {
         let mut found = self.0.lock();

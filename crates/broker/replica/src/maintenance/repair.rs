@@ -1,4 +1,4 @@
-//! Repairs corrupt or incomplete segments by fetching their records from another replica as a consumer. Any replica can serve
+//! Repairs corrupt segments by fetching their records from another replica as a consumer. Any replica can serve
 //! such a fetch, including a Kafka broker.
 
 use std::sync::Arc;
@@ -8,9 +8,8 @@ use std::time::Duration;
 use klamm_client::{Connection, fetch_partition, fetch_topic, fetched_bytes, fetched_partition};
 use klamm_config::keys;
 use klamm_io::{Blocking, LogRateLimiter, time};
-use klamm_log::{Corruption, LogError, MissingOffsets, OpenTransactions, PartitionLog, Repair, keep_missing_batches};
+use klamm_log::{Corruption, LogError, OpenTransactions, PartitionLog, Repair, keep_missing_batches};
 use klamm_protocol::messages::fetch_request::FetchRequest;
-use klamm_records::Batches;
 use klamm_types::{ErrorCode, NodeId, Offset};
 
 use super::Cleaner;
@@ -105,67 +104,6 @@ impl SegmentRepairer {
         false
     }
 
-    /// Copies missing offsets from an in-sync replica that has them. Returns whether a copy was completed, even an unusable one.
-    pub(super) async fn fill_gap(&self, partition: &Arc<Partition>, missing: &MissingOffsets) -> bool {
-        let Some(_claim) = self.cleaner.claim_log(partition) else {
-            return false;
-        };
-        let Some(segment) = partition.inspect(|log| missing.fillable_segment(log)).flatten() else {
-            return false;
-        };
-        let name = partition.name();
-        let start = missing.0.start;
-        let mut has_copied = false;
-        for (replica, is_in_sync) in self.other_replicas(partition) {
-            if !is_in_sync {
-                break;
-            }
-            match self.fill_from(replica, partition, segment, start).await {
-                Ok(true) => {
-                    tracing::warn!(
-                        "restored missing records of {name} from offset {start} on from broker {replica}; reset the \
-                         consumers that have skipped them"
-                    );
-                    return true;
-                }
-                Ok(false) => has_copied = true,
-                Err(reason) => tracing::debug!(partition = %name, %replica, %reason, "cannot restore missing records"),
-            }
-        }
-        has_copied
-    }
-
-    /// Returns `false` if the replica's copy of the segment is unusable.
-    async fn fill_from(
-        &self,
-        replica: NodeId,
-        partition: &Arc<Partition>,
-        segment: Offset,
-        start: Offset,
-    ) -> Result<bool, RepairError> {
-        let connection = self.cluster.connect(replica, "repair").await?;
-        let records = self.fetch(&connection, partition, start, start).await?;
-        let first = Batches::new(&records)
-            .next()
-            .and_then(Result::ok)
-            .map(|batch| batch.first_offset());
-        if first != Some(start) {
-            return Err("the replica lacks the records too".to_owned());
-        }
-        let changed = || "the log has changed".to_owned();
-        let repair = self
-            .copy_segment(&connection, partition, segment, None)
-            .await?
-            .ok_or_else(changed)?;
-        let (is_usable, repair) = self.on_disk(move |_| Ok((repair.fills_gap(start), repair))).await?;
-        if !is_usable {
-            self.on_disk(move |_| repair.abandon()).await?;
-        } else if !self.swap_in(partition, repair).await? {
-            return Err(changed());
-        }
-        Ok(is_usable)
-    }
-
     fn record_repair(&self, partition: &Partition, damage: &Corruption) {
         self.repaired.fetch_add(1, Ordering::Relaxed);
         self.cleaner.retry(partition);
@@ -184,17 +122,9 @@ impl SegmentRepairer {
         }
     }
 
-    /// Returns whether the applied metadata lists this broker in the partition's ISR.
-    pub(super) fn is_in_sync(&self, partition: &Partition) -> bool {
-        let progress = self.metadata.lock();
-        let topics = &progress.image().topics;
-        let registration = topics.partition(partition.topic_id(), partition.name().partition);
-        registration.is_some_and(|registration| registration.isr.contains(&self.context.node_id))
-    }
-
     /// Returns the other replicas and whether each is in sync, starting with those that are. A reconciling follower cannot join
     /// the ISR before the repair.
-    pub(super) fn other_replicas(&self, partition: &Partition) -> Vec<(NodeId, bool)> {
+    fn other_replicas(&self, partition: &Partition) -> Vec<(NodeId, bool)> {
         let progress = self.metadata.lock();
         let topics = &progress.image().topics;
         let Some(registration) = topics.partition(partition.topic_id(), partition.name().partition) else {
@@ -398,7 +328,7 @@ impl SegmentRepairer {
         Err(format!("the replica returns no records at offset {from}"))
     }
 
-    pub(super) async fn fetch(
+    async fn fetch(
         &self,
         connection: &Connection,
         partition: &Partition,
@@ -431,8 +361,8 @@ impl SegmentRepairer {
     }
 }
 
-/// Replaces a segment with its copy. After an unproven election, a gap in the copy may be a loss instead of compaction, so the
-/// original's batches in it are set aside first.
+/// Replaces a segment with its copy. A gap in the copy may be a loss instead of compaction, so the original's batches in it are
+/// set aside first.
 fn replace_segment(
     blocking: Blocking,
     partition: &Partition,
@@ -442,19 +372,13 @@ fn replace_segment(
     let copy = repair.finish()?;
     let segment = copy.base_offset();
     let found = partition.inspect(|log| (log.log_start_offset().max(segment), log.segments().is_corrupt(segment)));
-    if let Some((from, is_corrupt)) = found
-        && set_aside.has_unproven_election_after(partition, from)
-    {
+    if let Some((from, is_corrupt)) = found {
         let kept = keep_missing_batches(&copy, from, is_corrupt);
         if kept.is_err() {
             copy.discard()?;
         }
         if let Some(file) = kept? {
-            let file = set_aside.adopt(partition, &file).unwrap_or(file);
-            tracing::warn!(
-                partition = %partition.name(), file = %file.display(),
-                "set aside records that the source of a repair lacks. It has either compacted or lost them"
-            );
+            set_aside.adopt(partition, &file);
         }
     }
     partition.replace_segments(blocking, copy)

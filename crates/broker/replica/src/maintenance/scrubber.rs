@@ -5,7 +5,6 @@
 //! Data read from disk for a fetch is verified too ([`Scrubber::check_region`]). A failure there notifies the
 //! scrubber, which handles the segment immediately.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -13,13 +12,12 @@ use std::time::Duration;
 use klamm_config::keys;
 use klamm_io::{Blocking, TaskKind, Tasks, time};
 use klamm_log::{Corruption, FileRegion, LogError, Scrub, ScrubStep};
-use klamm_types::{Offset, TopicPartition};
-use parking_lot::Mutex;
+use klamm_types::Offset;
 
-use super::{GapCopier, SegmentRepairer};
+use super::SegmentRepairer;
 use crate::context::BrokerContext;
 use crate::directories::failures::FailureHandler;
-use crate::maintenance::corrupt_segments::{CorruptSegments, SegmentKey};
+use crate::maintenance::corrupt_segments::CorruptSegments;
 use crate::maintenance::missing_segments::MissingSegments;
 use crate::metadata::log_settings::mirror_state;
 use crate::metadata::topic_table::TopicTable;
@@ -32,11 +30,8 @@ pub(crate) struct Scrubber {
     table: Arc<TopicTable>,
     corrupt_segments: Arc<CorruptSegments>,
     repairer: Arc<SegmentRepairer>,
-    pub(crate) gap_copier: Arc<GapCopier>,
     failures: Arc<FailureHandler>,
     checked_bytes: AtomicU64,
-    /// The logs that lack records which another replica has, but whose copy was unusable.
-    unrestorable: Mutex<Vec<TopicPartition>>,
     pub(crate) missing_segments: MissingSegments,
 }
 
@@ -46,7 +41,6 @@ impl Scrubber {
         table: &Arc<TopicTable>,
         corrupt_segments: &Arc<CorruptSegments>,
         repairer: &Arc<SegmentRepairer>,
-        gap_copier: &Arc<GapCopier>,
         failures: &Arc<FailureHandler>,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -54,30 +48,14 @@ impl Scrubber {
             table: table.clone(),
             corrupt_segments: corrupt_segments.clone(),
             repairer: repairer.clone(),
-            gap_copier: gap_copier.clone(),
             failures: failures.clone(),
             checked_bytes: AtomicU64::default(),
-            unrestorable: Mutex::default(),
             missing_segments: MissingSegments::default(),
         })
     }
 
     pub(crate) fn damaged_count(&self) -> usize {
         self.corrupt_segments.confirmed_count()
-    }
-
-    /// Describes the gaps that cannot be filled in a clause whose subject is this broker. Returns `None` if there are none.
-    pub(crate) fn describe_unrestorable(&self, blocking: Blocking) -> Option<String> {
-        if let Some(problem) = self.gap_copier.describe_unrestored(blocking, &self.table) {
-            return Some(problem);
-        }
-        let names = self.unrestorable.lock();
-        let first = names.first()?;
-        Some(format!(
-            "cannot restore records that another replica has, in {} partition(s) such as {first}. Move the leadership \
-             to that replica, and replace this one",
-            names.len()
-        ))
     }
 
     pub(crate) fn checked_bytes(&self) -> u64 {
@@ -92,13 +70,10 @@ impl Scrubber {
         let scrubber = self.clone();
         let scope = tasks.clone();
         tasks.spawn(TaskKind::Scrubber, async move {
-            let restore = |partition| scrubber.clone().fill_gaps_of(partition);
             tokio::select! {
                 biased;
                 () = scope.cancelled() => {}
-                () = scrubber.gap_copier.clone().run(scrubber.repairer.clone(), restore) => {}
-                () = scrubber.clone().fill_gaps() => {}
-                () = scrubber.clone().run() => {}
+                () = scrubber.run() => {}
             }
         });
     }
@@ -127,70 +102,25 @@ impl Scrubber {
     /// Runs before each round, because a round takes days.
     async fn find_missing_segments(self: &Arc<Self>, partitions: &[Arc<Partition>]) {
         for partition in partitions {
-            if self.can_check_for_gap(partition) {
-                self.check_for_gap(partition).await;
+            if self.can_lack_segments(partition) {
+                self.check_segment_files(partition).await;
                 self.repair_due_segments().await;
             }
         }
     }
 
-    fn can_check_for_gap(&self, partition: &Partition) -> bool {
+    fn can_lack_segments(&self, partition: &Partition) -> bool {
         // A mirror has the gaps of its source.
         let is_mirrored = mirror_state(&self.context.mirrors.borrow(), partition.topic_id()).is_some();
         let has_sealed_segments = partition.inspect(|log| log.segments().count() > 1) == Some(true);
         has_sealed_segments && !is_mirrored && !partition.is_disk_hung()
     }
 
-    /// Fills the gaps of a log without waiting for a round, because consumers skip them. [`Self::fill_gaps`] retries a failure.
-    async fn fill_gaps_of(self: Arc<Self>, partition: Arc<Partition>) {
-        let mut previous = None;
-        while self.can_check_for_gap(&partition) {
-            self.check_for_gap(&partition).await;
-            let missing = self.missing_segments.get(&partition);
-            let Some(missing) = missing.filter(|missing| previous.as_ref() != Some(missing)) else {
-                return;
-            };
-            if !self.repairer.fill_gap(&partition, &missing).await {
-                return;
-            }
-            previous = Some(missing);
-        }
-    }
-
-    async fn check_for_gap(self: &Arc<Self>, partition: &Arc<Partition>) {
+    async fn check_segment_files(self: &Arc<Self>, partition: &Arc<Partition>) {
         let scrubber = self.clone();
         let partition = partition.clone();
         let check = move |blocking| scrubber.missing_segments.check(blocking, &partition);
         self.context.io.disk_threads.run_blocking(check).await;
-    }
-
-    /// Retries independently of the rounds, because the replica with the records may join the ISR later.
-    async fn fill_gaps(self: Arc<Self>) {
-        // A segment is copied only once for each gap, because an unusable copy stays unusable.
-        let mut copied: BTreeSet<SegmentKey> = BTreeSet::new();
-        loop {
-            time::sleep(self.scrub_interval().min(RETRY_BACKOFF)).await;
-            let copied_before = std::mem::take(&mut copied);
-            let mut unrestorable = Vec::new();
-            for partition in self.missing_segments.partitions() {
-                if partition.is_disk_hung() {
-                    continue;
-                }
-                self.check_for_gap(&partition).await;
-                let Some(missing) = self.missing_segments.get(&partition) else {
-                    continue;
-                };
-                let key = (partition.topic_id(), partition.name().partition, missing.0.start);
-                if copied_before.contains(&key) || self.repairer.fill_gap(&partition, &missing).await {
-                    copied.insert(key);
-                    self.check_for_gap(&partition).await;
-                    if self.missing_segments.get(&partition) == Some(missing) {
-                        unrestorable.push(partition.name().clone());
-                    }
-                }
-            }
-            *self.unrestorable.lock() = unrestorable;
-        }
     }
 
     fn scrub_interval(&self) -> Duration {

@@ -119,13 +119,13 @@ impl StrayCollector {
             self.strays.lock().remove(&path);
         }
         for directory in self.directories.online() {
-            for (path, last_unproven) in directory.take_strays() {
-                match Stray::read(disk, &path, last_unproven) {
+            for path in directory.take_strays() {
+                match Stray::read(disk, &path) {
                     Ok(stray) => {
                         self.strays.lock().insert(path, stray);
                     }
                     Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                    Err(_) => directory.add_stray(path, last_unproven),
+                    Err(_) => directory.add_stray(path),
                 }
             }
         }
@@ -200,9 +200,8 @@ impl StrayCollector {
 }
 
 impl Stray {
-    fn read(disk: &dyn Disk, path: &Path, last_unproven: Option<BatchHeader>) -> io::Result<Self> {
-        let mut tail = LogTail::read(disk, path)?;
-        tail.last_batch = last_unproven.or(tail.last_batch);
+    fn read(disk: &dyn Disk, path: &Path) -> io::Result<Self> {
+        let tail = LogTail::read(disk, path)?;
         let is_comparable = !tail.has_unreadable_bytes && !RemovedBatchReview::has_files(disk, path)?;
         let topic_id = partition_metadata::read(disk, path).ok();
         // The indexes of an active segment are sparse files of 10 MiB each.

@@ -1,13 +1,10 @@
 //! The follower's side of a fetch: reporting the position, and appending the records unless the logs diverge.
 
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_io::{Blocking, Clock, Monotonic};
-use klamm_log::{
-    AppendSize, CompactionGaps, EpochEndOffset, LogConfig, LogSnapshot, LogStartReason, PartitionLog, TruncationReason,
-};
+use klamm_log::{AppendSize, CompactionGaps, EpochEndOffset, LogConfig, LogSnapshot, LogStartReason, PartitionLog};
 use klamm_records::Batches;
 use klamm_types::{LeaderEpoch, NodeId, Offset};
 
@@ -88,10 +85,7 @@ impl Partition {
         let state = self.state.lock();
         matches!(&state.role, Role::Follower(follower) if follower.is_settled())
             && !state.has_writes()
-            && state
-                .log
-                .as_ref()
-                .is_some_and(|log| !log.status().has_compaction_gaps && log.status().suspect_offset.is_none())
+            && state.log.as_ref().is_some_and(|log| !log.status().has_compaction_gaps)
             && fetch_position(&state, leader) == Some(position)
             && matches!(self.apply_offsets(state, fetched, clock), Ok(FollowerStep::Append))
     }
@@ -300,14 +294,6 @@ impl FetchedRecords<'_> {
         };
         // The source of a future log is not compacted during the move.
         let tracks_gaps = follower.leader() != Some(node_id) && CompactionGaps::can_affect(log);
-        if let Some(suspect) = log.suspect_range() {
-            if self.position.leader_epoch != follower.epoch() || self.position.offset != suspect.start {
-                return Ok(Err(FollowerStep::Retry));
-            }
-            let step = resolve_suspect_range(log, suspect, self, tracks_gaps);
-            state.update_status();
-            return Ok(Err(step));
-        }
         let response = FetchResult {
             request_epoch: self.position.leader_epoch,
             request_offset: self.position.offset,
@@ -361,13 +347,10 @@ impl LeaderOffsets {
 
 /// Returns the offset to fetch, and the leader epoch of the record before it.
 pub(super) fn fetch_offset(log: &LogSnapshot) -> (Offset, LeaderEpoch) {
-    // If recovery suspects data loss, fetch from the first suspect offset. Otherwise the leader would count the suspect
-    // records as replicated and add this replica to the ISR before they are fetched again.
-    let (offset, last_epoch) = match log.status().suspect_offset {
-        Some(suspect) => (suspect, log.epochs().epoch_for_offset(suspect - 1)),
-        None => (log.log_end_offset(), log.epochs().latest_epoch()),
-    };
-    (offset, last_epoch.unwrap_or(LeaderEpoch::NONE))
+    (
+        log.log_end_offset(),
+        log.epochs().latest_epoch().unwrap_or(LeaderEpoch::NONE),
+    )
 }
 
 fn fetch_position(state: &ReplicaState, leader: NodeId) -> Option<FetchPosition> {
@@ -385,32 +368,6 @@ fn fetch_position(state: &ReplicaState, leader: NodeId) -> Option<FetchPosition>
     }
 }
 
-/// Decides whether the log must be fetched again from the start of a range with possible data loss, based on the leader's
-/// response to a fetch at that offset.
-fn resolve_suspect_range(
-    log: &mut PartitionLog,
-    suspect: Range<Offset>,
-    fetched: &FetchedRecords<'_>,
-    tracks_gaps: bool,
-) -> FollowerStep {
-    let first = Batches::new(fetched.records).next().and_then(Result::ok);
-    match first.map(|batch| batch.first_offset()) {
-        _ if fetched.diverging.is_some() => FollowerStep::Truncate(suspect.start, TruncationReason::SuspectRange),
-        // Compaction left the same gap on the leader.
-        Some(next) if next >= suspect.end => {
-            // The power loss may still have destroyed a tombstone that the leader has removed since.
-            if tracks_gaps && !CompactionGaps::add(log) {
-                return FollowerStep::MarkGap;
-            }
-            log.accept_gaps_below(suspect.end);
-            FollowerStep::Retry
-        }
-        // The leader has more records, but left them out because of a size limit or a throttle.
-        None if fetched.high_watermark > suspect.start => FollowerStep::Retry,
-        Some(_) | None => FollowerStep::Truncate(suspect.start, TruncationReason::SuspectRange),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::path::Path;
@@ -419,7 +376,7 @@ mod tests {
     use std::task::{Context, Wake, Waker};
 
     use klamm_io::sim::{SimClock, SimDisk, SimRandom};
-    use klamm_log::{LogDir, LogEnv, OpenState};
+    use klamm_log::{LogDir, LogEnv, OpenState, TruncationReason};
     use klamm_metadata::PartitionRegistration;
     use klamm_protocol::messages::PartitionRecord;
     use klamm_records::{BatchBuilder, BatchSpec};

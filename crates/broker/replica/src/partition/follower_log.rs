@@ -32,14 +32,7 @@ impl FollowerLog<'_> {
     ) -> Result<bool, PartitionError> {
         self.change(blocking, Restart::No, |log, _| {
             let high_watermark = log.high_watermark();
-            let end = log.log_end_offset();
-            if reason == TruncationReason::SuspectRange {
-                tracing::warn!(
-                    target: "kafka.cluster.Partition",
-                    "Truncating {} from offset {end} to {offset}, where an unclean shutdown may have left a gap. The records \
-                     are fetched again from the leader", self.partition.name
-                );
-            } else if offset < high_watermark {
+            if offset < high_watermark {
                 tracing::warn!(
                     target: "kafka.cluster.Partition",
                     "Truncating {} to offset {offset} below high watermark {high_watermark}", self.partition.name

@@ -94,13 +94,6 @@ impl Partition {
         }
         let epoch = state.role.epoch();
         let leader = state.role.leader_mut()?;
-        let has_only_deleted_records = request.last_fetched_epoch != LeaderEpoch::NONE
-            && request.offset == start
-            && (Offset::ZERO..start).contains(&fetch.start);
-        if has_only_deleted_records && !leader.is_in_isr(fetch.replica) {
-            // No epoch is left to compare those records. The follower joins the ISR once it has removed them or set them aside.
-            return Ok((None, None));
-        }
         // This fetch may be a delayed request from an older connection. It overwrites the position that the follower's
         // current fetch session recorded, so that session must record its position again.
         let is_superseding = leader.has_idle_fetch(fetch.replica);

@@ -176,7 +176,6 @@ impl LogChanges {
         }
         if let (true, Role::Leader(leader)) = (self.starts_epoch, &mut state.role) {
             leader.set_epoch_start(log.log_end_offset());
-            log.accept_suspect_records();
             CompactionGaps::dismiss(log);
             log.assign_epoch_start_offset(leader.epoch(), leader.epoch_start());
         }

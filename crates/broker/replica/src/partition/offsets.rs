@@ -146,8 +146,7 @@ impl Partition {
             .entries()
             .iter()
             .map(|entry| (entry.epoch, entry.start_offset));
-        let summary = LogSummary::new(end, log.status().suspect_offset.unwrap_or(end), epochs);
-        Some(summary.with_marker_in_doubt(log.status().may_lack_marker))
+        Some(LogSummary::new(end, epochs))
     }
 
     /// Returns the log start offset, or `None` while the log is offline.

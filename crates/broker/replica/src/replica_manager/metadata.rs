@@ -107,7 +107,6 @@ impl ReplicaManager {
     /// Applies the partition's role and starts fetching for a follower. No partition becomes a leader before this
     /// incarnation is registered.
     fn assume_role(&self, partition: &Arc<Partition>, registration: &PartitionRegistration) {
-        self.elections.update(partition, registration);
         if registration.leader == self.context.node_id && self.cluster.awaits_registration() {
             return;
         }
@@ -126,7 +125,6 @@ impl ReplicaManager {
     fn assume_first_role(&self, partition: &Arc<Partition>, registration: &PartitionRegistration) {
         // Track the partition first, because a follower that truncates must be included in the next checkpoint.
         partition.start_tracking(&self.context.work);
-        self.elections.add(partition, registration);
         self.assume_role(partition, registration);
     }
 
@@ -183,8 +181,7 @@ impl ReplicaManager {
 
     fn resign(&self, partition: &Arc<Partition>, image: &MetadataImage) -> RemovedReplica {
         let replica = (partition.topic_id(), partition.name().partition);
-        let clean_since = self.elections.remove(partition, image);
-        let reason = DeletionReason::of_former_replica(image, replica, self.context.node_id, clean_since);
+        let reason = DeletionReason::of_former_replica(image, replica, self.context.node_id);
         RemovedReplica::new(partition, self.move_table.end(partition), reason)
     }
 

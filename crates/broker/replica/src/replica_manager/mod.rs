@@ -9,7 +9,6 @@ mod metrics;
 mod wiring;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -18,8 +17,7 @@ use klamm_client::ClientSecurity;
 use klamm_config::NodeConfig;
 use klamm_io::{Blocking, Io, NetworkThreads, Tasks, watch};
 use klamm_log::{FileRegion, LogError};
-use klamm_protocol::UnknownTaggedFields;
-use klamm_types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionId, TopicName, TopicPartition, Uuid};
+use klamm_types::{BrokerEpoch, NodeId, PartitionId, TopicName, TopicPartition, Uuid};
 use parking_lot::Mutex;
 
 use self::housekeeping::Maintenance;
@@ -40,7 +38,6 @@ use crate::fetcher::fetcher_table::FetcherTable;
 use crate::fetcher::throttle::Throttles;
 use crate::maintenance::{Scheduler, StrayUsage, start_disk_watchdogs};
 use crate::metadata::cluster::ClusterView;
-use crate::metadata::election_history::ElectionHistory;
 use crate::metadata::metadata_state::MetadataState;
 use crate::metadata::readiness::Readiness;
 use crate::metadata::topic_table::TopicTable;
@@ -62,7 +59,6 @@ pub struct ReplicaManager {
     fetcher_table: Arc<FetcherTable>,
     failures: Arc<FailureHandler>,
     readiness: Arc<Readiness>,
-    elections: Arc<ElectionHistory>,
     maintenance: Maintenance,
     strays: Arc<StrayDirectories>,
     moves: Arc<DirectoryMoves>,
@@ -188,43 +184,8 @@ impl ReplicaManager {
     pub fn storage_notes(&self) -> Vec<String> {
         let mut notes = self.maintenance.scrubber.missing_segments.describe();
         notes.truncate(MISSING_SEGMENT_NOTES_MAX);
-        notes.extend(self.fetchers.set_aside.files.describe());
+        notes.extend(self.fetchers.set_aside.describe());
         notes
-    }
-
-    /// Describes the states that put records at risk, in clauses whose subject is this broker.
-    pub fn storage_problems(&self, blocking: Blocking) -> Vec<String> {
-        let scrubber = &self.maintenance.scrubber;
-        let mut problems = Vec::from_iter(scrubber.gap_copier.describe());
-        problems.extend(scrubber.describe_unrestorable(blocking));
-        problems.extend(self.fetchers.set_aside.describe_blocked());
-        problems
-    }
-
-    /// Returns the tagged fields that report the last unclean election to a follower.
-    pub fn election_report(&self, partition: &Partition) -> UnknownTaggedFields {
-        self.elections.report(partition)
-    }
-
-    /// Returns whether another replica may have the only copy of the records in a gap of this log.
-    pub fn has_uncopied_gaps(&self, partition: &Partition) -> bool {
-        self.maintenance.scrubber.gap_copier.is_copying(partition)
-    }
-
-    /// Returns the first offset from `from` on at which a gap may be a loss instead of compaction.
-    pub fn gap_scan_start(&self, partition: &Partition, from: Offset) -> Offset {
-        self.maintenance.scrubber.gap_copier.scan_start(partition, from)
-    }
-
-    /// Starts to set aside the other replicas' records in the gaps of a segment. Returns whether the segment may be uploaded.
-    pub fn copy_gaps_before_upload(
-        &self,
-        partition: &Arc<Partition>,
-        leader_epoch: LeaderEpoch,
-        gaps: Vec<Range<Offset>>,
-    ) -> bool {
-        let copier = &self.maintenance.scrubber.gap_copier;
-        copier.copy_before_upload(partition, leader_epoch, gaps)
     }
 
     pub fn isr(&self) -> &IsrTracker {
@@ -317,7 +278,6 @@ impl ReplicaManager {
         maintenance.start_periodic_tasks(&scheduler, config);
         self.isr.start(&scheduler, config);
         self.fetchers.set_aside.start(&scheduler);
-        self.elections.start(&scheduler);
         maintenance
             .flusher
             .start(tasks, move |follower| fetchers.fetch(follower));
@@ -396,14 +356,11 @@ impl ReplicaManager {
         let free = disk_threads.run(move || strays.rename_strays(found)).await;
         self.release_partitions(free);
         self.wait_for_disk_work().await;
-        self.elections.finish_startup(self.metadata.lock().image());
         let incomplete_logs = self.opener.incomplete_logs.clone();
         let moves = self.moves.clone();
         let stray_collector = self.maintenance.stray_collector.clone();
         let set_aside = self.fetchers.set_aside.clone();
-        let elections = self.elections.clone();
         let finish = move |blocking| {
-            elections.create_files();
             incomplete_logs.end_verification();
             moves.resume_moves(blocking);
             stray_collector.measure();
@@ -431,8 +388,6 @@ impl ReplicaManager {
     /// Closes all logs and writes the clean-shutdown marker in each log directory that has not failed.
     pub async fn close(&self, broker_epoch: BrokerEpoch) {
         self.wait_for_disk_work().await;
-        let elections = self.elections.clone();
-        self.context.io.disk_threads.run(move || elections.write()).await;
         self.closer.close(broker_epoch).await;
     }
 }

@@ -25,11 +25,10 @@ use crate::fetcher::set_aside::SetAsideRecords;
 use crate::fetcher::throttle::Throttles;
 use crate::maintenance::corrupt_segments::CorruptSegments;
 use crate::maintenance::{
-    Checkpointer, Cleaner, DiskSpaceMonitor, Flusher, GapCopier, LogDeleter, Retention, Scrubber, SegmentRepairer,
-    StrayCollector, TopicIdSyncer, WritebackPacer,
+    Checkpointer, Cleaner, DiskSpaceMonitor, Flusher, LogDeleter, Retention, Scrubber, SegmentRepairer, StrayCollector,
+    TopicIdSyncer, WritebackPacer,
 };
 use crate::metadata::cluster::ClusterView;
-use crate::metadata::election_history::ElectionHistory;
 use crate::metadata::metadata_state::MetadataState;
 use crate::metadata::readiness::Readiness;
 use crate::metadata::topic_table::TopicTable;
@@ -51,9 +50,7 @@ struct SharedState {
     flush_queue: Arc<FlushQueue>,
     failures: Arc<FailureHandler>,
     readiness: Arc<Readiness>,
-    elections: Arc<ElectionHistory>,
     set_aside: Arc<SetAsideRecords>,
-    gap_copier: Arc<GapCopier>,
 }
 
 pub(super) fn build_manager(context: Arc<BrokerContext>, directories: Vec<Arc<Directory>>) -> ReplicaManager {
@@ -109,7 +106,6 @@ pub(super) fn build_manager(context: Arc<BrokerContext>, directories: Vec<Arc<Di
         fetcher_table: shared.fetcher_table,
         failures: shared.failures,
         readiness: shared.readiness,
-        elections: shared.elections,
         maintenance,
         strays,
         moves,
@@ -136,13 +132,10 @@ impl SharedState {
             &fetcher_table,
             &corrupt_segments,
         );
-        let elections = ElectionHistory::load(&context, &directories, &failures);
-        let set_aside = SetAsideRecords::new(&context, &directories, &metadata, &elections);
+        let set_aside = SetAsideRecords::new(&context, &directories, &metadata, &table);
         Self {
             failures,
-            elections,
             readiness: Readiness::new(&table),
-            gap_copier: GapCopier::new(&context, &cluster, &set_aside),
             cluster,
             set_aside,
             throttles: Arc::new(Throttles::new(&context.config())),
@@ -189,14 +182,7 @@ impl SharedState {
             failures,
         );
         Maintenance {
-            scrubber: Scrubber::new(
-                context,
-                table,
-                &self.corrupt_segments,
-                &repairer,
-                &self.gap_copier,
-                failures,
-            ),
+            scrubber: Scrubber::new(context, table, &self.corrupt_segments, &repairer, failures),
             topic_ids: TopicIdSyncer::new(context, directories, failures),
             disk_space: DiskSpaceMonitor::new(context, directories, &retention, &deleter, failures),
             stray_collector: StrayCollector::new(context, directories, &self.metadata, &self.cluster, &deleter),
@@ -223,7 +209,6 @@ impl SharedState {
             cleaner: maintenance.cleaner.clone(),
             deleter: maintenance.deleter.clone(),
             strays: strays.clone(),
-            gap_copier: self.gap_copier.clone(),
             state: MoveState::new(&self.context.config()),
         })
     }
@@ -243,8 +228,6 @@ impl SharedState {
             failures: self.failures.clone(),
             checkpointer: checkpointer.clone(),
             moves: moves.clone(),
-            gap_copier: self.gap_copier.clone(),
-            set_aside: self.set_aside.clone(),
             strays: strays.clone(),
             incomplete_logs: IncompleteLogs::new(&self.directories, checkpointer, &self.failures),
             loading: Arc::new(watch::Sender::new(LoadingStatus::default())),

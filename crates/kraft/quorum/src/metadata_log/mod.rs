@@ -17,7 +17,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use klamm_config::{NodeConfig, keys};
 use klamm_io::{Disk, Io, OpenMode};
-use klamm_log::{AppendInfo, FetchIsolation, FileRegion, LogConfig, LogEnv, LogError, OpenState, PartitionLog};
+use klamm_log::{
+    AppendInfo, FetchIsolation, FileRegion, LogConfig, LogEnv, LogError, OpenState, PartitionLog, RecoveryEvent,
+};
 use klamm_raft::{ControlRecord, LogView, OffsetAndEpoch, RaftStart};
 use klamm_records::{Batch, Batches};
 use klamm_types::{LeaderEpoch, Offset, Timestamp, Uuid};
@@ -115,7 +117,12 @@ impl MetadataLog {
             topic_id: Some(Uuid::METADATA_TOPIC),
             ..OpenState::default()
         };
-        let log = PartitionLog::open(env, &dir, log_config(config).into(), state)?;
+        let mut discontinuity = None;
+        let log = PartitionLog::open_with_progress(env.into(), &dir, log_config(config).into(), state, &mut |event| {
+            if let RecoveryEvent::Discontinuity(offset) = event {
+                discontinuity.get_or_insert(offset);
+            }
+        })?;
         let mut opened = Self {
             disk: io.disk.clone(),
             dir,
@@ -127,7 +134,7 @@ impl MetadataLog {
             commit_file,
             may_vote,
         };
-        if let Some(offset) = opened.log.suspect_offset() {
+        if let Some(offset) = discontinuity.filter(|offset| *offset < opened.log.log_end_offset()) {
             // The metadata log is never compacted, so a gap means data loss. Truncating is safe for a voter too, because
             // the check above showed that it still has all the records that it acknowledged.
             opened.truncate_end(offset, &RemovalReason::Gap { offset })?;

@@ -314,7 +314,6 @@ mod tests {
     use klamm_types::TopicName;
 
     use super::*;
-    use crate::fetch_session::Novelty;
 
     fn partition(partition: i32) -> PartitionRequest {
         PartitionRequest {
@@ -366,8 +365,8 @@ mod tests {
         assert_eq!(epoch, 2);
         let mut session = session.lock();
         let results = [reported(0, false), reported(5, true), reported(5, false)];
-        let novelties = results.map(|result| session.record_result(&partition(0), result, None));
-        assert_eq!(novelties, [Novelty::Unchanged, Novelty::Changed, Novelty::Unchanged]);
+        let are_new = results.map(|result| session.record_result(&partition(0), result, None));
+        assert_eq!(are_new, [false, true, false]);
         // The partition that got records is served last from now on.
         let order: Vec<i32> = session
             .active_requests()
@@ -398,7 +397,7 @@ mod tests {
             };
             let mut session = session.lock();
             let reports = [(); 2].map(|()| session.record_result(&partition(0), reported(5, false), None));
-            assert_eq!(reports, [Novelty::First, Novelty::Unchanged], "{epoch}");
+            assert_eq!(reports, [true, false], "{epoch}");
         }
     }
 

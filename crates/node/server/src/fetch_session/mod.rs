@@ -13,6 +13,6 @@ mod subscriber;
 
 pub(crate) use cache::{FetchSessionCache, SessionRequest};
 pub(crate) use session::{
-    FetchContext, Novelty, PartitionRequest, Reader, ReadyPartition, ReportedState, Slot, Subscription, TopicRef,
+    FetchContext, PartitionRequest, Reader, ReadyPartition, ReportedState, Slot, Subscription, TopicRef,
 };
 pub(crate) use subscriber::Subscriber;

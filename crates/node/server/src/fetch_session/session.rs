@@ -55,16 +55,6 @@ pub(crate) struct ReportedState {
     pub(crate) has_redirect_or_divergence: bool,
 }
 
-/// How a partition's result compares with those that the session has sent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Novelty {
-    /// The response omits the partition.
-    Unchanged,
-    Changed,
-    /// The client has no high watermark yet, because this is its first result or it has ignored the earlier ones.
-    First,
-}
-
 impl ReportedState {
     /// Returns the high watermark that the client will remember from this response. Returns -1 if the response has an
     /// error, a preferred read replica or a diverging epoch, because the client then ignores the high watermark and it must
@@ -259,29 +249,24 @@ impl FetchSession {
         slots.into_iter().filter_map(activate).collect()
     }
 
-    /// Records a partition's result. With a `subscription`, the partition becomes idle.
+    /// Records a partition's result, and returns whether the response must include it. With a `subscription`, the partition becomes idle.
     pub(crate) fn record_result(
         &mut self,
         request: &PartitionRequest,
         reported: ReportedState,
         subscription: Option<Subscription>,
-    ) -> Novelty {
+    ) -> bool {
         let Some(slot) = self.slot_of(&request.topic, request.partition) else {
-            return Novelty::Unchanged;
+            return false;
         };
         let Some(entry) = self.partitions.get_mut(slot as usize) else {
-            return Novelty::Unchanged;
+            return false;
         };
         let is_new = entry.high_watermark != reported.high_watermark
             || entry.log_start_offset != reported.log_start_offset
             || reported.has_records
             || reported.has_redirect_or_divergence
             || reported.is_error;
-        let novelty = match is_new {
-            false => Novelty::Unchanged,
-            true if entry.high_watermark < 0 => Novelty::First,
-            true => Novelty::Changed,
-        };
         entry.high_watermark = reported.retained_high_watermark();
         entry.log_start_offset = reported.log_start_offset;
         if reported.has_records {
@@ -293,7 +278,7 @@ impl FetchSession {
             self.active.remove(&entry.turn);
             entry.subscription = subscription;
         }
-        novelty
+        is_new
     }
 
     /// Adds an active partition at the end of the serving order, with the offsets that the client knows.

@@ -65,7 +65,7 @@ pub(crate) fn handle(
         // Querying file system usage may block.
         let describe = {
             let broker = broker.clone();
-            move |blocking| {
+            move || {
                 let mut response = describe_all(&broker, &replicas, &request);
                 for result in &mut response.results {
                     result.is_cordoned &= supports_cordons;
@@ -91,14 +91,14 @@ pub(crate) fn handle(
                     let mut notes = replicas.storage_notes();
                     let limit = broker.producer_limit.as_ref();
                     notes.extend(limit.and_then(|limit| limit.describe(replicas.producer_count())));
-                    let notes = StorageReport::notes_to_tagged_field(&notes);
-                    let problems = StorageReport::problems_to_tagged_field(&replicas.storage_problems(blocking));
-                    response.unknown_tagged_fields.extend([notes, problems]);
+                    response
+                        .unknown_tagged_fields
+                        .push(StorageReport::notes_to_tagged_field(&notes));
                 }
                 response
             }
         };
-        broker.io.disk_threads.run_blocking(describe).await
+        broker.io.disk_threads.run(describe).await
     }
 }
 

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use klamm_io::Blocking;
 use klamm_log::{FileRegion, LogError};
-use klamm_protocol::UnknownTaggedFields;
 use klamm_protocol::messages::create_topics_request::CreatableTopic;
 use klamm_replica::{FetchClock, FetchDecision, Partition, PartitionError, ReadRequest, ReplicaFetch};
 use klamm_types::{BrokerEpoch, ErrorCode, NodeId, Offset, PartitionId, Uuid};
@@ -107,11 +106,6 @@ impl<'a> Session<'a> {
                 .isr()
                 .record_klamm_follower(replica, epoch, max_wait, clock);
         }
-    }
-
-    /// Returns the tagged fields that report the last unclean election to a follower.
-    pub(crate) fn election_report(&self, partition: &Partition) -> UnknownTaggedFields {
-        self.resources().replicas.election_report(partition)
     }
 
     /// Counts bytes of a partition sent to a consumer or a follower.

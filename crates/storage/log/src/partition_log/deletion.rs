@@ -127,19 +127,10 @@ impl PartitionLog {
     /// Renames the directory, if it exists, with the `-delete` suffix and makes the log reject further changes. [`Self::delete_dir`]
     /// removes the directory later.
     pub fn mark_deleted(&mut self, id: Uuid) -> Result<()> {
-        self.retire(DirKind::Delete, id)
-    }
-
-    /// Like [`Self::mark_deleted`], with the `-stray` suffix.
-    pub fn mark_stray(&mut self, id: Uuid) -> Result<()> {
-        self.retire(DirKind::Stray, id)
-    }
-
-    fn retire(&mut self, kind: DirKind, id: Uuid) -> Result<()> {
         self.epochs.disable_writes();
         if self.has_dir {
             self.deletions.cancel_renames();
-            self.rename_dir(kind, id)?;
+            self.rename_dir(DirKind::Delete, id)?;
         }
         self.health.close("the log was deleted");
         Ok(())
@@ -264,9 +255,7 @@ impl RetentionPass<'_> {
 /// Returns the number of segments below `uploaded_end` that are past the local retention. A segment must also be flushed: the
 /// flush makes its leader epochs durable, which cannot be rebuilt from the records once these are deleted.
 pub(super) fn count_locally_expired(log: &PartitionLog, uploaded_end: Offset) -> Result<usize> {
-    let uploaded = log
-        .segments
-        .count_before(uploaded_end.min(log.verified_recovery_point()));
+    let uploaded = log.segments.count_before(uploaded_end.min(log.recovery_point()));
     if uploaded == 0 || log.config.copying().is_none() {
         return Ok(0);
     }

@@ -3,15 +3,12 @@
 //! The bytes that are verified are the bytes that are uploaded. The offset and time indexes are rebuilt from them, so a
 //! corrupt index file is never uploaded. A missing or corrupt producer snapshot is rebuilt too.
 
-use std::ops::Range;
-
 use klamm_io::FileHandle;
 use klamm_records::{BATCH_OVERHEAD_BYTES, Batch, BatchHeader};
 use klamm_types::{Offset, Timestamp};
 
 use super::sealed_producers::replay_producers;
 use super::tiering::LogView;
-use crate::batch_reader::HeaderReader;
 use crate::error::{DiskContext, LogError, Result};
 use crate::index_builder::IndexBuilder;
 use crate::leader_epochs::{self, EpochEntry};
@@ -46,9 +43,6 @@ pub struct SegmentExport {
 }
 
 impl SegmentExport {
-    /// More gaps indicate compaction, because a power loss leaves one in each segment, and replicas have similar segments.
-    pub const GAPS_MAX: usize = 64;
-
     /// Opens the sealed segment that contains `from`. Returns `None` if there is none. Blocks on disk I/O.
     pub fn open(log: &LogView, from: Offset) -> Result<Option<Self>> {
         let index = log.index_of(from);
@@ -89,34 +83,6 @@ impl SegmentExport {
         let producers = stored.map_or_else(|| replay_producers(log, next_offset), Ok)?;
         export.producers = producer_snapshot::encode(&producers);
         Ok(Some(export))
-    }
-
-    /// Returns the offsets from `from` on that the segment lacks. One range covers all gaps after the first [`Self::GAPS_MAX`],
-    /// including the batches between them. Reads the batch headers, so it blocks on disk I/O.
-    pub fn find_gaps(&self, from: Offset) -> Result<Vec<Range<Offset>>> {
-        let path = self.segment.path(&self.log.dir);
-        let mut headers = HeaderReader::new(self.file.as_ref(), 0, self.size_bytes);
-        let mut gaps: Vec<Range<Offset>> = Vec::new();
-        let mut add_gap = |gap: Range<Offset>| match gaps.get_mut(Self::GAPS_MAX) {
-            Some(rest) => rest.end = gap.end,
-            None => gaps.push(gap),
-        };
-        let mut next = from.max(self.base_offset);
-        while let Some((position, header)) = headers.next().map_err(|error| error.into_log_error(&path))? {
-            if header.last_offset() >= self.next_offset {
-                let reason = format!("at position {position}: the batch has offsets of the next segment");
-                return Err(LogError::Corrupt { path, reason });
-            }
-            // The header of an old message format does not have the first offset.
-            if header.magic() >= 2 && header.base_offset() > next {
-                add_gap(next..header.base_offset());
-            }
-            next = next.max(header.next_offset());
-        }
-        if next < self.next_offset {
-            add_gap(next..self.next_offset);
-        }
-        Ok(gaps)
     }
 
     /// Reads the next `bytes_max` bytes and verifies the batches that end within them. Returns no bytes at the end of the

@@ -1,13 +1,12 @@
 //! Segment rolling and flushing.
 //!
-//! After a roll, the sealed segment and the directory must be synced. [`PartitionLog::needs_flush`] reports this, and the
+//! After a roll, the sealed segment's indexes and the directory must be synced. [`PartitionLog::needs_flush`] reports this, and the
 //! log's owner runs [`PartitionLog::start_flush_sealed`] on a disk thread. The recovery point therefore follows the active
 //! segment, and crash recovery reads little more than that segment.
 //!
-//! A segment must never become durable before its predecessors, or the log could lose its start in a power failure. A new
-//! segment is therefore created only when the directory entries of the older segments are durable. Usually they are already
-//! durable, because a disk thread syncs the directory after each roll, and also when a partition's first segment is half
-//! full. A roll still syncs if appends outpace the disk thread, or if the segment is already flushed.
+//! A recovered log is a prefix of what was written (decision 41), so a segment must never reach the disk before its predecessors.
+//! A roll therefore syncs the old segment's records and its directory entry before it creates the next segment. Writeback has
+//! usually written most of the records, and a disk thread syncs the directory when a segment is half full.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -146,11 +145,6 @@ impl PartitionLog {
     /// Starts a new segment at the log end offset, unless the active segment is empty and already starts at that offset.
     pub fn roll(&mut self) -> Result<()> {
         self.health.check()?;
-        if self.needs_group_commit() {
-            // Flush before rolling: if the end of this segment were lost, recovery would mistake the missing offsets for a
-            // gap left by compaction.
-            self.flush()?;
-        }
         let result = self.roll_to(self.log_end_offset);
         self.health.fail_on_disk_error(result)
     }
@@ -170,6 +164,8 @@ impl PartitionLog {
             // The directory may need a sync, because index files that were missing during recovery may have been created
             // just now.
             self.flush_state.record_dir_change();
+        } else if let Some(file) = self.segments.active.handle(&self.dir)? {
+            file.sync_data().disk("sync a file in", self.dir.path())?;
         }
         self.flush_state.sync_dir(&self.dir)?;
         let mut next = match ActiveSegment::create(&self.dir, base_offset, self.dir.segment_options(&self.config)) {
@@ -234,6 +230,10 @@ impl PartitionLog {
     /// Records the outcome of a flush. Other flushes may have started and finished in the meantime.
     pub fn finish_flush(&mut self, plan: &FlushPlan, outcome: Result<()>) -> Result<()> {
         self.health.fail_on_disk_error(outcome)?;
+        // The kernel reports a write error only once, and a roll may have received it in the meantime.
+        if self.health.is_failed() {
+            return Ok(());
+        }
         self.flush_state.finish_flush(plan.start);
         if plan.has_topic_id {
             self.topic_id_file.mark_synced();

@@ -7,8 +7,8 @@
 //! [`misnamed_segments`] reads.
 
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind};
-use std::path::{Path, PathBuf};
+use std::io::ErrorKind;
+use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use klamm_io::{DirEntry, OpenMode};
@@ -81,20 +81,11 @@ impl Default for OpenState {
     }
 }
 
-/// A step of log recovery, reported before it is taken.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecoveryEvent {
     Reading(RecoveryProgress),
-    /// The receiver can keep the records by moving the file.
-    Discarding(DiscardedSegment),
-}
-
-/// A segment with records that recovery deletes, because an earlier segment has an invalid batch.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DiscardedSegment {
-    pub base_offset: Offset,
-    pub path: PathBuf,
-    pub size_bytes: u64,
+    /// The unsynced part of the log has a gap between two segments at this offset, or continues in an older leader epoch.
+    Discontinuity(Offset),
 }
 
 /// The progress of log recovery, reported before each segment is read.
@@ -109,16 +100,16 @@ pub struct RecoveryProgress {
 impl PartitionLog {
     /// Opens the log in `dir`, creating it if necessary. The directory name determines the partition.
     pub fn open(env: impl Into<Arc<LogEnv>>, dir: &Path, config: Arc<LogConfig>, state: OpenState) -> Result<Self> {
-        Self::open_with_progress(env.into(), dir, config, state, &mut |_| Ok(()))
+        Self::open_with_progress(env.into(), dir, config, state, &mut |_| ())
     }
 
-    /// Like [`Self::open`], but calls `progress` before each step of a recovery. Its failure fails the open.
+    /// Like [`Self::open`], but reports the events of a recovery to `progress`.
     pub fn open_with_progress(
         env: Arc<LogEnv>,
         dir: &Path,
         config: Arc<LogConfig>,
         mut state: OpenState,
-        progress: &mut dyn FnMut(RecoveryEvent) -> io::Result<()>,
+        progress: &mut dyn FnMut(RecoveryEvent),
     ) -> Result<Self> {
         let topic_partition = topic_partition_of(dir)?;
         let dir = PartitionDir { env, path: dir.into() };
@@ -151,8 +142,6 @@ impl PartitionLog {
             uploaded_end: Offset::UNKNOWN,
             epochs: LeaderEpochs::default(),
             producers: LazyBox::default(),
-            suspect_ranges: LazyBox::default(),
-            has_interrupted_transaction: false,
             snapshots: LazyBox::default(),
             cleaned_to: state.cleaned_to,
             compaction_gaps: None,
@@ -187,7 +176,7 @@ pub(super) struct LogLoader<'a> {
     pub(super) state: &'a OpenState,
     /// The files of the directory before recovery.
     listing: &'a [DirEntry],
-    pub(super) progress: &'a mut dyn FnMut(RecoveryEvent) -> io::Result<()>,
+    pub(super) progress: &'a mut dyn FnMut(RecoveryEvent),
 }
 
 impl LogLoader<'_> {
@@ -223,12 +212,6 @@ impl LogLoader<'_> {
             self.log.segments.set_transaction_checksums(checksums);
         }
         self.load_log_end(state.is_clean)?;
-        // Ignore the ranges in which recovery suspects data loss in two cases. After a clean shutdown, all data was synced
-        // and the replica may still be in the ISR, so the replica must not truncate. In a compacted log without a known
-        // recovery point, offset gaps do not indicate a power loss.
-        if state.is_clean || (!state.is_recovery_point_known && self.log.config.is_compact) {
-            self.log.suspect_ranges.reset();
-        }
         if self.has_file(compaction_gaps::FILE_NAME) {
             CompactionGaps::restore(self.log);
         }

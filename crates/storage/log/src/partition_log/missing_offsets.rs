@@ -1,4 +1,4 @@
-//! Finds offsets that no segment file has, because a file was removed or a power loss destroyed its end.
+//! Finds offsets that no segment file has, because a file was removed or has lost its end.
 
 use std::ops::Range;
 
@@ -30,13 +30,5 @@ impl MissingOffsets {
             }
         }
         Ok(None)
-    }
-
-    /// Returns the base offset of the segment that should have the offsets. Returns `None` for a compacted log, whose replicas
-    /// must not mix their segments.
-    pub fn fillable_segment(&self, log: &LogSnapshot) -> Option<Offset> {
-        let is_compacted = log.config.is_compact || log.status().cleaned_to.is_some();
-        let mut bases = log.segments.sealed().iter().map(|segment| segment.base_offset());
-        bases.rfind(|base| *base <= self.0.start).filter(|_| !is_compacted)
     }
 }

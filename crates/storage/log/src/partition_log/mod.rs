@@ -69,7 +69,7 @@ pub use self::health::LogHealth;
 pub use self::indexer::SegmentIndexer;
 use self::invariants::LogOffsets;
 pub use self::list_offsets::{ListedOffset, TimeLookup};
-pub use self::load::{DiscardedSegment, MissingTopicId, OpenState, RecoveryEvent, RecoveryProgress};
+pub use self::load::{MissingTopicId, OpenState, RecoveryEvent, RecoveryProgress};
 pub use self::missing_offsets::MissingOffsets;
 use self::pending_deletions::PendingDeletions;
 pub use self::pending_deletions::{DueFiles, RetentionPlan};
@@ -109,11 +109,6 @@ pub struct PartitionLog {
     uploaded_end: Offset,
     epochs: LeaderEpochs,
     producers: LazyBox<ProducerStates>,
-    /// The ranges with possible data loss (see [`Self::suspect_range`]), in offset order. Each recovered segment adds at
-    /// most two ranges.
-    suspect_ranges: LazyBox<Vec<Range<Offset>>>,
-    /// Whether a transaction was open at the start of a suspect range.
-    has_interrupted_transaction: bool,
     snapshots: LazyBox<ProducerSnapshots>,
     deletions: LazyBox<PendingDeletions>,
     flush_state: FlushState,

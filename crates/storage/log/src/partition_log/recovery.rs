@@ -2,22 +2,17 @@
 //! and its checksum is verified. The log is truncated before the first invalid batch, as in Kafka. Indexes, producer state,
 //! leader epochs and aborted transactions are rebuilt from the valid batches.
 //!
-//! Offsets can be missing between two segments for two reasons that look the same on disk: compaction removed the end of
-//! the first segment, or a power loss destroyed the end of the first segment but left the second segment. Recovery never
-//! truncates at such a gap. It only reports the gap as [`PartitionLog::suspect_offset`], so that a follower can fetch the
-//! records from that offset on again from a leader.
-
-use std::ops::Range;
+//! Recovery does not interpret offsets that are missing between two segments. A power loss leaves no such gap in a log that Klamm
+//! wrote, and in any other log it looks the same as compaction.
 
 use klamm_records::Batch;
 use klamm_types::{LeaderEpoch, Offset, Timestamp};
 
-use super::PartitionLog;
 use super::append::AppendOrigin;
-use super::load::{DiscardedSegment, LogLoader, RecoveryEvent, RecoveryProgress};
+use super::load::{LogLoader, RecoveryEvent, RecoveryProgress};
 use super::producer_checks::end_txn_marker;
-use crate::batch_reader::{BatchReader, HeaderReader, ReadError};
-use crate::error::{DiskContext, LogError, Result};
+use crate::batch_reader::{BatchReader, ReadError};
+use crate::error::{LogError, Result};
 use crate::index_builder::IndexBuilder;
 use crate::leader_epochs::LeaderEpochs;
 use crate::partition_dir::PartitionDir;
@@ -52,66 +47,6 @@ struct RecoveryState<'a> {
     dir: &'a PartitionDir,
     epochs: &'a mut LeaderEpochs,
     producers: &'a mut ProducerStates,
-}
-
-impl PartitionLog {
-    /// Returns the first offset range in which recovery found possible data loss: a gap, or records after a leader epoch
-    /// regression. Returns `None` for most logs. A truncation at or below its start removes the range.
-    pub fn suspect_range(&self) -> Option<Range<Offset>> {
-        let mut ranges = self.suspect_ranges.iter();
-        ranges.find(|range| range.start >= self.log_start_offset).cloned()
-    }
-
-    /// The start of [`Self::suspect_range`].
-    pub fn suspect_offset(&self) -> Option<Offset> {
-        self.suspect_range().map(|range| range.start)
-    }
-
-    /// Returns whether a gap may have had a transaction's marker, so that the producer's next marker would decide it.
-    pub fn may_lack_marker(&self) -> bool {
-        self.has_interrupted_transaction && self.suspect_range().is_some()
-    }
-
-    /// Returns the suspect ranges that are gaps between segments.
-    pub fn suspect_gaps(&self) -> Vec<Range<Offset>> {
-        let ranges = self.suspect_ranges.iter();
-        ranges
-            .filter(|range| range.end <= self.log_end_offset)
-            .cloned()
-            .collect()
-    }
-
-    /// Returns the start of a suspect gap that only empty segments follow. A power loss soon after a roll leaves such a gap,
-    /// because a file system can persist the new file's name before the previous file's data.
-    pub fn trailing_gap_offset(&self) -> Option<Offset> {
-        let mut end = self.log_end_offset;
-        for range in self.suspect_ranges.iter().rev() {
-            if range.end == end && range.start >= self.log_start_offset {
-                end = range.start;
-            }
-        }
-        (end < self.log_end_offset).then_some(end)
-    }
-
-    /// Keeps the records from [`Self::suspect_offset`] on, because no replica with a better copy is available.
-    pub fn accept_suspect_records(&mut self) {
-        self.suspect_ranges.reset();
-    }
-
-    /// Stops treating the offset gaps that end at or below `offset` as possible data loss, because the leader has no
-    /// records in those gaps either.
-    pub fn accept_gaps_below(&mut self, offset: Offset) {
-        if let Some(ranges) = self.suspect_ranges.allocated_mut() {
-            ranges.retain(|range| range.end > offset);
-        }
-    }
-
-    /// Returns the recovery point to checkpoint. It is capped at [`Self::suspect_offset`], so that the next recovery
-    /// detects the suspect range again.
-    pub fn verified_recovery_point(&self) -> Offset {
-        let suspect = self.suspect_offset().unwrap_or(self.recovery_point());
-        self.recovery_point().min(suspect)
-    }
 }
 
 impl LogLoader<'_> {
@@ -159,19 +94,19 @@ impl LogLoader<'_> {
         for index in first..=self.log.segments.sealed().len() {
             let base_offset = self.log.segments.base_offset(index).unwrap_or(expected);
             if base_offset > expected.max(self.log.log_start_offset) {
-                self.add_suspect_range(expected..base_offset, durable);
+                self.report_discontinuity(expected);
             }
             let progress = RecoveryProgress {
                 base_offset,
                 segments_done: index - first,
                 segments_total,
             };
-            (self.progress)(RecoveryEvent::Reading(progress)).disk("recover", self.log.dir.path())?;
+            (self.progress)(RecoveryEvent::Reading(progress));
             let read = self.read_segment(index, &mut newest_epoch)?;
             let torn_bytes = read.torn_bytes;
             expected = read.scan.next_offset;
             if let Some(offset) = read.scan.epoch_regression {
-                self.add_suspect_range(offset..Offset(i64::MAX), durable);
+                self.report_discontinuity(offset);
             }
             if torn_bytes > 0 {
                 self.check_truncatable(index, durable)?;
@@ -193,14 +128,9 @@ impl LogLoader<'_> {
         Ok(true)
     }
 
-    fn add_suspect_range(&mut self, range: Range<Offset>, durable: Offset) {
-        // Compaction only reads synced records, so the cleaner's offset also proves durability when the recovery point is
-        // unknown.
-        if range.start >= durable.max(self.log.cleaned_to.unwrap_or(durable)) {
-            self.log.has_interrupted_transaction |= self.log.producers.first_undecided_offset().is_some();
-            self.log
-                .suspect_ranges
-                .push(range.start.max(self.log.log_start_offset)..range.end);
+    fn report_discontinuity(&mut self, offset: Offset) {
+        if !self.state.is_clean && offset >= self.state.recovery_point {
+            (self.progress)(RecoveryEvent::Discontinuity(offset.max(self.log.log_start_offset)));
         }
     }
 
@@ -220,34 +150,17 @@ impl LogLoader<'_> {
         }
     }
 
-    /// Offers the segments from `index` on to the caller, removes them, and activates the preceding segment.
+    /// Removes the segments from `index` on, and activates the preceding segment.
     fn drop_segments(&mut self, index: usize) -> Result<()> {
         let log = &mut *self.log;
         let removed: Vec<Offset> = log.segments.iter_from(index).map(Segment::base_offset).collect();
         if removed.is_empty() {
             return Ok(());
         }
-        for segment in log.segments.iter_from(index) {
-            let path = segment.path(&log.dir);
-            let file = segment.file(&log.dir)?;
-            match HeaderReader::new(file.as_ref(), 0, segment.size()).next() {
-                Ok(Some(_)) => {}
-                Ok(None) | Err(ReadError::Corrupt { .. }) => continue,
-                Err(error) => return Err(segment.read_error(&log.dir, error)),
-            }
-            let discarded = DiscardedSegment {
-                base_offset: segment.base_offset(),
-                path: path.clone(),
-                size_bytes: segment.size().into(),
-            };
-            (self.progress)(RecoveryEvent::Discarding(discarded)).disk("set aside", &path)?;
-        }
         let options = log.dir.segment_options(&log.config);
         log.segments.remove_from(index, options);
         log.deletions
-            .delete_segments(&log.dir, &removed, &mut log.snapshots, &log.config)?;
-        // The caller may have moved every file, so that the deletion has synced nothing.
-        log.dir.sync()
+            .delete_segments(&log.dir, &removed, &mut log.snapshots, &log.config)
     }
 
     /// Reads one segment and updates `newest_epoch`. The producer state must cover the log up to this segment. Call

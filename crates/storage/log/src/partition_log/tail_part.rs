@@ -4,7 +4,6 @@ use std::ops::Range;
 use std::path::Path;
 
 use klamm_io::{Disk, FileHandle, OpenMode};
-use klamm_records::BatchHeader;
 use klamm_types::Offset;
 
 use super::PartitionLog;
@@ -38,16 +37,6 @@ impl TailPart {
                     file: segment.file(&log.dir)?,
                     positions: position..segment.size(),
                 }));
-            }
-        }
-        Ok(None)
-    }
-
-    /// Returns the header of the first batch with records at or after `offset`, or `None` if there is none. Blocks on disk I/O.
-    pub fn first_header_from(log: &PartitionLog, offset: Offset) -> Result<Option<BatchHeader>> {
-        for segment in log.segments.iter_from(log.segments.first_index_from(offset)) {
-            if let Some(found) = segment.find(&log.dir, offset.max(segment.base_offset()))? {
-                return Ok(Some(found.header));
             }
         }
         Ok(None)

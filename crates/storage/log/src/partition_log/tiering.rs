@@ -90,7 +90,7 @@ impl LogView {
             active_base_offset: log.segments.active_base_offset(),
             last_stable_offset: status.last_stable_offset,
             log_end_offset: status.log_end_offset,
-            uploadable_end: status.last_stable_offset.min(status.verified_recovery_point),
+            uploadable_end: status.last_stable_offset.min(status.recovery_point),
             uploaded_end: status.uploaded_end,
             epochs,
             needs_producers: status.has_derived_producers && status.log_start_offset < local_start_offset,

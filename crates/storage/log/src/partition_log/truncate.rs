@@ -73,9 +73,6 @@ impl PartitionLog {
         self.log_end_offset = offset;
         self.flush_state.truncate_to(offset);
         self.cleaned_to = self.cleaned_to.map(|to| to.min(offset));
-        if let Some(ranges) = self.suspect_ranges.allocated_mut() {
-            ranges.retain(|suspect| suspect.start < offset);
-        }
         self.log_start_offset = self.log_start_offset.min(offset);
         self.high_watermark = self.high_watermark.min(offset);
         self.uploaded_end = self.uploaded_end.min(offset);
@@ -118,7 +115,6 @@ impl PartitionLog {
         self.report_producer_count();
         self.segments.record_truncation();
         self.cleaned_to = None;
-        self.suspect_ranges.reset();
         self.log_end_offset = offset;
         self.log_start_offset = offset;
         self.high_watermark = offset;

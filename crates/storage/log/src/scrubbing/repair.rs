@@ -30,9 +30,6 @@ pub struct Repair {
     size_bytes: u64,
     truncations: u64,
     has_gaps: bool,
-    /// The end of the batches before the first gap.
-    contiguous_end: Offset,
-    last_transactional_offset: Option<Offset>,
     last_epoch: Option<LeaderEpoch>,
     /// Set if the repair is part of a copy of all sealed segments, which also rebuilds their transaction indexes.
     transactions: Option<OpenTransactions>,
@@ -73,8 +70,6 @@ impl Repair {
             size_bytes: 0,
             truncations: log.segments().truncations(),
             has_gaps: false,
-            contiguous_end: base_offset,
-            last_transactional_offset: None,
             last_epoch: None,
             transactions,
         }))
@@ -118,14 +113,6 @@ impl Repair {
         self.size_bytes == u64::from(self.corrupt.size()) && self.last_epoch == epoch && self.fits_into(log)
     }
 
-    /// Returns whether the complete segment can replace an original whose records end at `gap_start`: it has all of them and
-    /// more. It must add no transactional batch, which the transaction indexes would not cover. Blocks on disk I/O.
-    pub fn fills_gap(&self, gap_start: Offset) -> bool {
-        self.contiguous_end > gap_start
-            && self.last_transactional_offset < Some(gap_start)
-            && self.dir.env.disk.exists(&self.corrupt.path(&self.dir)).unwrap_or(false)
-    }
-
     /// Returns the state with which a copy of all sealed segments continues.
     pub fn take_transactions(&mut self) -> OpenTransactions {
         self.transactions.take().unwrap_or_default()
@@ -165,12 +152,6 @@ impl Repair {
                 .map_err(|invalid| LogError::CorruptRecord(invalid.reason))?;
             self.size_bytes += batch.size_bytes() as u64;
             self.last_epoch = Some(batch.leader_epoch());
-            if !self.has_gaps {
-                self.contiguous_end = batch.next_offset();
-            }
-            if batch.is_transactional() {
-                self.last_transactional_offset = Some(batch.last_offset());
-            }
             if self.size_bytes > SIZE_MAX {
                 // The batches can be too large for one segment if the other replica is less compacted than this replica.
                 let reason =

@@ -23,7 +23,7 @@ enum Step {
     SlowDown,
     /// The future log has caught up, but the metadata does not yet assign the replica to the destination directory.
     Wait,
-    /// The step failed for a reason that is already logged, or the log has uncopied gaps. It is retried after a backoff.
+    /// The step failed for a reason that is already logged. It is retried after a backoff.
     TryLater,
     End,
 }
@@ -97,10 +97,6 @@ impl DirectoryMoves {
             // The future log is kept for the next start.
             self.cancel_move(moving);
             return Step::End;
-        }
-        if self.gap_copier.is_copying(&moving.replica) {
-            // The future log would have no record of the gaps, so their copy could not resume after a restart.
-            return Step::TryLater;
         }
         if self.cleaner.has_claimed(&moving.replica) {
             // Wait for the compaction round to end. Otherwise the future log could copy a record but miss its tombstone,
@@ -201,8 +197,7 @@ impl DirectoryMoves {
             }
             return Ok(Step::Wait);
         }
-        // Checkpoint two offsets of the future log before the swap. Crash recovery needs the log start offset, and recovery
-        // from a power loss needs the offset below which gaps are due to compaction.
+        // Crash recovery needs the future log's recovery point and log start offset.
         let unwritten = [
             self.checkpointer.checkpoint_recovery_points(),
             self.checkpointer.checkpoint_log_starts(),

@@ -35,7 +35,7 @@ use crate::directories::log_directories::LogDirectories;
 use crate::directories::move_table::{Move, MoveTable};
 use crate::directories::strays::StrayDirectories;
 use crate::fetcher::throttle::Throttles;
-use crate::maintenance::{Checkpointer, Cleaner, Flusher, GapCopier, LogDeleter};
+use crate::maintenance::{Checkpointer, Cleaner, Flusher, LogDeleter};
 use crate::metadata::metadata_state::MetadataState;
 use crate::metadata::topic_table::TopicTable;
 use crate::partition::Partition;
@@ -121,7 +121,6 @@ pub struct DirectoryMoves {
     pub(crate) checkpointer: Arc<Checkpointer>,
     pub(crate) flusher: Arc<Flusher>,
     pub(crate) cleaner: Arc<Cleaner>,
-    pub(crate) gap_copier: Arc<GapCopier>,
     pub(crate) deleter: Arc<LogDeleter>,
     pub(crate) strays: Arc<StrayDirectories>,
     pub(crate) state: MoveState,

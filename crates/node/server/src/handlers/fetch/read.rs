@@ -158,7 +158,6 @@ impl Fetch<Unstarted> {
             partition: None,
             read,
             subscription: None,
-            is_first: true,
         });
     }
 
@@ -354,7 +353,6 @@ impl Fetch {
                     partition: Some(partition),
                     request: visit.request,
                     subscription: visit.subscription.filter(|_| is_idle),
-                    is_first: true,
                 }
             })
             .collect();

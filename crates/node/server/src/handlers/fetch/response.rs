@@ -13,7 +13,7 @@ use klamm_types::{ErrorCode, PartitionId, Uuid};
 use crate::authorization::Operation;
 use crate::broker::Broker;
 use crate::error_code::Failure;
-use crate::fetch_session::{FetchContext, Novelty, PartitionRequest, ReportedState, Subscription, TopicRef};
+use crate::fetch_session::{FetchContext, PartitionRequest, ReportedState, Subscription, TopicRef};
 use crate::handlers::current_leader::{CurrentLeader, report_leader};
 use crate::request::{RecordsSlot, ReplyTo, ResponseBuffer};
 use crate::session::Session;
@@ -40,8 +40,6 @@ pub(super) struct PartitionResult {
     /// The subscription to the partition's next change. It is present if this result brings the client up to date, so that
     /// the session can treat the partition as idle.
     pub(super) subscription: Option<Subscription>,
-    /// Whether the client has no earlier result from this session, as for [`Novelty::First`].
-    pub(super) is_first: bool,
 }
 
 impl PartitionResult {
@@ -145,10 +143,7 @@ pub(super) fn respond(
         }
         let topic = one.request.topic.clone();
         let partition = one.request.partition;
-        let needs_report = is_follower && one.is_first && call.version >= FIRST_FLEXIBLE_VERSION;
-        let report = (one.partition.as_deref().filter(|_| needs_report)).map(|local| session.election_report(local));
-        let mut data = partition_data(session, one, &mut slots, &mut response.node_endpoints);
-        data.unknown_tagged_fields.extend(report.into_iter().flatten());
+        let data = partition_data(session, one, &mut slots, &mut response.node_endpoints);
         debug_assert_eq!(data.partition_index, partition.0);
         push(&mut response, topic, data);
     }
@@ -187,11 +182,7 @@ fn update_session(
             response.session_id = *id;
             let mut session = session.lock();
             if session.epoch() == *epoch {
-                fetched.retain_mut(|one| {
-                    let novelty = session.record_result(&one.request, one.reported(), one.subscription.take());
-                    one.is_first = novelty == Novelty::First;
-                    novelty != Novelty::Unchanged
-                });
+                fetched.retain_mut(|one| session.record_result(&one.request, one.reported(), one.subscription.take()));
                 session.ready_queue().record_response();
             } else {
                 // A later request of the same session arrived on another connection before this request completed.
@@ -323,5 +314,4 @@ fn add_current_leader(
     report_leader!(leader, data, endpoints, NodeEndpoint);
 }
 
-const FIRST_FLEXIBLE_VERSION: i16 = 12;
 const FIRST_VERSION_WITH_LEADERS: i16 = 16;
