@@ -196,7 +196,12 @@ async fn split_at_rollbacks<'a>(
     for (index, upload) in uploads.into_iter().enumerate() {
         let mut start = upload.segment.start_offset;
         let reaching = &current[current.partition_point(|earlier| earlier.end <= start)..];
-        if follows_rollback(storage, &upload, reaching, index + 1 == count).await? {
+        // The further uploads skipped no offset, so one that fills a hole preceded them, and the clock has stepped back since.
+        let is_covered = reaching
+            .iter()
+            .any(|earlier| earlier.offsets().contains(&(upload.end - 1)));
+        let may_be_last = index + 1 == count && (is_covered || !unreadable.is_empty());
+        if follows_rollback(storage, &upload, reaching, may_be_last).await? {
             timelines.push(current.clone());
             // An unreadable upload directly before this one may be the first after the rollback.
             while let Some(before) = current.iter().find(|earlier| earlier.offsets().contains(&(start - 1)))
