@@ -52,6 +52,8 @@ pub struct State {
     allows_unclean_elections: bool,
     pub operations: Vec<Operation>,
     pub stops: Vec<NodeStop>,
+    /// The topics whose `compression.type` may have changed.
+    pub recompressed: BTreeSet<String>,
     /// The process pauses of each node, in milliseconds.
     pauses: Vec<(NodeId, RangeInclusive<u64>)>,
     /// The pauses that outlasted a leader's lease.

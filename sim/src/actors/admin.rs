@@ -242,6 +242,9 @@ async fn add_partitions(world: &World, link: &mut Link, random: &SimRandom, name
 
 async fn alter(world: &World, link: &mut Link, random: &SimRandom, name: &str) {
     let (key, value) = swarm::altered_config(random);
+    if key == "compression.type" {
+        world.history.lock().recompressed.insert(name.to_owned());
+    }
     let config = requests::config_change(key, if value.is_some() { SET } else { DELETE }, value.as_deref());
     let request = requests::alter_configs(TOPIC, name, vec![config]);
     let reply = link.call(Route::Any, &request, NEWEST).await;
