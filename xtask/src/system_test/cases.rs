@@ -27,7 +27,7 @@ pub(super) enum Group {
     Safety,
     /// TLS, SASL and ACLs
     Security,
-    /// Groups, transactions, Kafka Streams and Debezium
+    /// Groups, transactions, Kafka Streams and the examples
     Applications,
     /// Files and a quorum that are shared with Apache Kafka, the console and the metrics
     Storage,

@@ -4,8 +4,8 @@
 //! early.
 
 mod cases;
-mod debezium;
 mod deny;
+mod examples;
 
 use std::path::Path;
 
@@ -60,9 +60,9 @@ fn run_steps(steps: &mut Steps, scope: Scope<'_>, options: &Options) -> Result<(
     selection.run(steps);
     selection.run_remaining(steps)?;
     if scope.includes(Group::Applications) {
-        steps.attempt(debezium::STEP, || debezium::run(node));
+        examples::run(steps, node);
     } else {
-        steps.skip(debezium::STEP);
+        examples::skip(steps);
     }
     if let Some(clippy) = clippy {
         steps.attempt("wait for clippy", || clippy.finish());
@@ -90,7 +90,7 @@ pub(crate) fn run_short_cases(steps: &mut Steps, node: &Path) -> Result<()> {
     steps.require("install Apache Kafka, clients and tools", || selection.install())?;
     selection.run(steps);
     selection.run_remaining(steps)?;
-    steps.attempt(debezium::STEP, || debezium::run(node));
+    examples::run(steps, node);
     steps.attempt("wait for clippy", || clippy.finish());
     steps.attempt("wait for the simulator's build", || simulator.finish());
     Ok(())
