@@ -95,7 +95,7 @@ impl RecipeRunner {
     }
 
     fn run_step_command(&mut self, command: &str) {
-        if command.starts_with("bin/kafka-server-start.sh ") {
+        if command.starts_with("klamm server ") {
             return self.start_node(command);
         }
         self.await_nodes();

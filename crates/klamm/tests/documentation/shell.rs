@@ -150,7 +150,7 @@ impl Sandbox {
 
     /// Runs a command to completion. A variable that it sets is kept for later commands.
     pub(crate) fn run_command(&self, location: &str, line: &str, variables: &mut BTreeMap<String, String>) {
-        let Some((name, _)) = line.split_once("=$(") else {
+        let Some((name, _)) = line.split_once("=$(").filter(|(name, _)| !name.contains(' ')) else {
             return self.start(&self.adapt(line), variables).finish(location, line);
         };
         let mut running = self.start(&format!("{}\necho ${name}", self.adapt(line)), variables);
