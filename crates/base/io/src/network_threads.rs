@@ -1,6 +1,6 @@
 //! The network threads. Each has its own runtime, so a connection changes its thread only through its [`crate::Placement`].
 //!
-//! Each thread's tasks form a child scope of the pool's scope. A busy thread sleeps briefly between socket polls (see
+//! Each thread's tasks form a child scope of the pool's scope. A thread that competes for its core sleeps between polls (see
 //! docs/decisions/0008). A thread runs as long as its pool, because a request may start a task that outlives its connection.
 //! Dropping the pool stops the threads and every task that still runs on them, so shut the tasks down first.
 
@@ -321,7 +321,7 @@ const PREEMPTIBLE_TIME_SLICE: Duration = Duration::from_millis(10);
 mod tests {
     use super::*;
     use crate::real::thread::now;
-    use crate::{ArrivalTracker, end_of_turn, record_replication, time};
+    use crate::{end_of_turn, time};
 
     fn one_thread() -> (NetworkThreads, Tasks, Metrics) {
         let tasks = Tasks::new();
@@ -443,9 +443,15 @@ mod tests {
         assert_eq!(receiver.try_recv(), Ok(()));
     }
 
-    /// Runs one thread with closed-loop clients whose requests take 30 µs each. Stops at the first sleep between polls
-    /// or after `timeout`, and returns the number of sleeps.
+    /// Runs one thread with closed-loop clients whose requests take 30 µs each, all on one core. Stops at the first sleep between
+    /// polls or after `timeout`, and returns the number of sleeps.
+    #[cfg(all(target_os = "linux", not(feature = "portable")))]
     fn count_pauses(clients: usize, replicates: bool, timeout: Duration) -> u64 {
+        use crate::{ArrivalTracker, record_replication};
+
+        let mut one_core = rustix::thread::CpuSet::new();
+        one_core.set(rustix::thread::sched_getcpu());
+        rustix::thread::sched_setaffinity(None, &one_core).unwrap();
         let (threads, _tasks, _metrics) = one_thread();
         let (response, responses) = mpsc::channel();
         let requests: Vec<_> = (0..clients)
@@ -479,12 +485,14 @@ mod tests {
     }
 
     #[test]
+    #[cfg(all(target_os = "linux", not(feature = "portable")))]
     fn a_thread_pauses_for_many_clients_but_not_for_a_few() {
         assert_eq!(count_pauses(3, false, Duration::from_millis(300)), 0);
         assert_ne!(count_pauses(60, false, Duration::from_secs(20)), 0);
     }
 
     #[test]
+    #[cfg(all(target_os = "linux", not(feature = "portable")))]
     fn a_thread_that_replicates_never_pauses() {
         assert_eq!(count_pauses(60, true, Duration::from_millis(300)), 0);
     }

@@ -3,8 +3,8 @@
 //! A thread that polls as soon as it is idle finds only one or two requests, and pays a sleep, a wakeup, a poll and a log
 //! write for them. Under load this overhead exceeds the cost of the requests, and takes CPU time from clients on the same
 //! machine. Network cards solve the same problem with interrupt coalescing, which delays an interrupt briefly to batch many
-//! events. In the same way, the thread pauses only if the pause batches many requests and is too short for clients to
-//! notice.
+//! events. In the same way, the thread pauses only if the pause batches many requests, is too short for clients to notice,
+//! and gives its core to another thread. A thread that has a core to itself never pauses.
 
 use std::time::Duration;
 
@@ -42,6 +42,40 @@ impl Window {
     }
 }
 
+/// Detects whether other threads compete for a thread's core. The kernel preempts a thread only to run another one, for which
+/// it has usually found no idle core.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Contention {
+    /// The time since the thread's count of preemptions was `preemptions`.
+    elapsed: Duration,
+    preemptions: u64,
+    is_contended: bool,
+}
+
+impl Contention {
+    /// Records the end of a window. `count_preemptions` returns the thread's total, and is called only once in a period.
+    pub(crate) fn record(&mut self, window: Duration, count_preemptions: impl FnOnce() -> u64) {
+        self.elapsed += window;
+        if self.elapsed < CONTENTION_PERIOD {
+            return;
+        }
+        let preemptions = count_preemptions();
+        let added = u32::try_from(preemptions.saturating_sub(self.preemptions)).unwrap_or(u32::MAX);
+        *self = Self {
+            elapsed: Duration::ZERO,
+            preemptions,
+            is_contended: PREEMPTION_INTERVAL_MAX * added >= self.elapsed,
+        };
+    }
+
+    pub(crate) fn is_contended(&self) -> bool {
+        self.is_contended
+    }
+}
+
+const CONTENTION_PERIOD: Duration = Duration::from_millis(50);
+/// The kernel's own threads preempt a thread less often than this.
+const PREEMPTION_INTERVAL_MAX: Duration = Duration::from_millis(10);
 /// The minimum length of a measurement window.
 pub(crate) const WINDOW_MIN: Duration = Duration::from_millis(2);
 /// A pause lasts `1 / PAUSE_DIVISOR` of the interval between two requests on a connection.
@@ -90,6 +124,21 @@ mod tests {
                 Duration::ZERO,
                 "{connections}"
             );
+        }
+    }
+
+    #[test]
+    fn a_core_is_contended_only_while_its_thread_is_preempted_frequently() {
+        let mut contention = Contention::default();
+        for (elapsed_ms, preemptions, expected) in [
+            (50, 4, false),
+            (50, 9, true),
+            (2, 9, true),
+            (48, 10, false),
+            (60_000, 1000, false),
+        ] {
+            contention.record(Duration::from_millis(elapsed_ms), || preemptions);
+            assert_eq!(contention.is_contended(), expected, "{elapsed_ms} ms, {preemptions}");
         }
     }
 

@@ -1,5 +1,5 @@
 //! The event loop of a network thread. In each iteration, called a turn, the thread polls its sockets, handles the received
-//! requests, and pauses briefly if that is beneficial.
+//! requests, and pauses briefly if CPU time is scarce.
 //!
 //! Pausing works like interrupt coalescing ([`crate::poll_coalescing`]). A request that benefits from batching waits for
 //! the end of the turn, when all requests that arrived with it have been processed. One task per thread, the turn driver,
@@ -15,7 +15,8 @@ use std::time::{Duration, Instant};
 
 use crate::idle_clock::IdleClock;
 use crate::metrics::{Counter, Metric};
-use crate::poll_coalescing::{WINDOW_MIN, Window};
+use crate::platform::count_preemptions;
+use crate::poll_coalescing::{Contention, WINDOW_MIN, Window};
 use crate::real::thread::{cpu_time, now, sleep};
 
 thread_local! {
@@ -39,6 +40,7 @@ struct Turns {
     /// The start of the window, and the thread's CPU time at that point if it was measured.
     started_at: Cell<Option<(Instant, Option<Duration>)>>,
     pause: Cell<Duration>,
+    contention: Cell<Contention>,
     /// The time of the last replication request on this thread.
     replicated_at: Cell<Option<Instant>>,
 }
@@ -203,8 +205,11 @@ impl Turns {
             arrivals: self.arrivals.take(),
             connections: self.connections.take(),
         };
+        let mut contention = self.contention.get();
+        contention.record(window.elapsed, count_preemptions);
+        self.contention.set(contention);
         // Reading the CPU time is a system call, so skip it if not even a fully busy thread would pause.
-        let cpu_time = (!replicates && !window.pause(true).is_zero()).then(cpu_time);
+        let cpu_time = (!replicates && contention.is_contended() && !window.pause(true).is_zero()).then(cpu_time);
         let before = self.started_at.get().and_then(|(_, before)| before);
         window.busy = cpu_time
             .zip(before)
