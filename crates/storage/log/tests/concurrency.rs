@@ -8,10 +8,13 @@ use std::time::Duration;
 use crate::log_fixture::find_by_time;
 use crate::simulated::{AppendFrom, after_shutdown, env, leader, new_log, read_region};
 use klamm_builders::batches;
-use klamm_io::Disk;
-use klamm_io::sim::SimClock;
+use klamm_io::sim::{DiskOp, Fault, FaultKind, SimClock};
+use klamm_io::{Disk, FileHandle};
 use klamm_log::TruncationReason::{CheckpointedStart, LeaderEnd};
-use klamm_log::{AppendOrigin, FetchIsolation, LogConfig, LogError, OpenState, PartitionLog, ReadInfo, ReadStart};
+use klamm_log::{
+    AppendOrigin, CleanableRange, CleaningStep, FetchIsolation, LogConfig, LogError, OpenState, PartitionLog, ReadInfo,
+    ReadStart,
+};
 use klamm_records::{BatchBuilder, BatchSpec, Batches};
 use klamm_types::{LeaderEpoch, Offset, Timestamp, Uuid};
 
@@ -42,8 +45,8 @@ fn append(log: &mut PartitionLog, at: i64) {
     log.set_high_watermark(log.log_end_offset());
 }
 
-/// Deletes all sealed segments, including their files.
-fn remove_sealed(log: &mut PartitionLog, clock: &SimClock) {
+/// Deletes all sealed segments, including their files. Returns the handles that keep their space allocated.
+fn remove_sealed(log: &mut PartitionLog, clock: &SimClock) -> Vec<FileHandle> {
     let config = LogConfig {
         retention_bytes: 0,
         ..log.config().clone()
@@ -51,7 +54,7 @@ fn remove_sealed(log: &mut PartitionLog, clock: &SimClock) {
     log.update_config(Arc::new(config));
     log.delete_old_segments().unwrap();
     clock.advance(Duration::from_secs(61));
-    log.take_due_files().remove().unwrap();
+    log.take_due_files().remove().unwrap()
 }
 
 fn offsets(info: &ReadInfo) -> Vec<i64> {
@@ -286,4 +289,41 @@ fn the_first_read_of_a_sealed_segment_loads_its_indexes() {
     assert!(log.segments().needs_index_load(Offset(5)));
     log.read(Offset(5), 1000, FetchIsolation::LogEnd, true).unwrap();
     assert!(!log.segments().needs_index_load(Offset(5)));
+}
+
+#[test]
+fn the_space_of_a_few_removed_segments_can_be_freed_later() {
+    for (batches, expected) in [(5, 3), (41, 8)] {
+        let (mut log, clock) = log_with_batches(batches);
+        let handles = remove_sealed(&mut log, &clock);
+        assert_eq!(handles.len(), expected);
+        assert!(handles.iter().all(|handle| handle.len().unwrap() > 0));
+    }
+}
+
+#[test]
+fn compaction_writes_a_large_segment_back_before_it_is_complete() {
+    let config = LogConfig {
+        is_compact: true,
+        ..LogConfig::default()
+    };
+    let (mut log, disk, _) = new_log(Path::new(DIR), NOW, config);
+    for key in 0..24 {
+        let mut builder = BatchBuilder::new(BatchSpec::default());
+        builder.push(NOW, Some(&[key]), Some(&vec![0; 512 << 10]));
+        log.append_from_client(&mut builder.build()).unwrap();
+    }
+    log.set_high_watermark(log.log_end_offset());
+    log.roll().unwrap();
+    log.flush().unwrap();
+    disk.inject(Fault::always(DiskOp::Sync, FaultKind::Io).on_path(".log.cleaned"));
+    let cleanable = CleanableRange::of(&log).unwrap().unwrap();
+    let mut round = log.start_cleaning(&cleanable, 1 << 20).unwrap();
+    let error = loop {
+        match round.advance(1 << 20) {
+            Ok(step) => assert!(matches!(step, CleaningStep::Progress(_))),
+            Err(error) => break error.to_string(),
+        }
+    };
+    assert!(error.contains("cannot write"), "{error}");
 }

@@ -77,16 +77,18 @@ impl Retention {
     pub(crate) fn remove_due_files(&self, blocking: Blocking) {
         let now = self.context.io.clock.monotonic();
         for partition in self.context.work.responsive_partitions(Work::FileRemoval) {
-            let _files = partition.disk_work.hold_files(blocking);
+            let files = partition.disk_work.hold_files(blocking);
             let due = partition.with_log(blocking, |log| {
                 let is_due = log.next_removal().is_some_and(|at| at <= now);
                 is_due.then(|| log.take_due_files())
             });
-            if let Some(Some(due)) = due
-                && let Err(e) = due.remove()
-            {
-                self.failures.handle_maintenance_error(&partition, &e);
+            let removed = due.flatten().map(|due| due.remove());
+            if let Some(Err(e)) = &removed {
+                self.failures.handle_maintenance_error(&partition, e);
             }
+            // A roll waits for this lock, so release it before the file system frees the space.
+            drop(files);
+            drop(removed);
         }
     }
 

@@ -1,6 +1,7 @@
 //! Writes a segment that replaces other segments. Its files have the suffix `.cleaned` and are complete and synced
 //! before the swap.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use klamm_io::{FileHandle, OpenMode};
@@ -32,6 +33,8 @@ pub(crate) struct SegmentWriter {
     file: FileHandle,
     /// The number of bytes written to the file.
     written: u32,
+    /// The range whose writeback was started last.
+    writeback: Range<u64>,
     /// Bytes that are not written yet.
     buffer: Vec<u8>,
     index: IndexBuilder,
@@ -81,6 +84,7 @@ impl SegmentWriter {
             base_offset,
             file,
             written: 0,
+            writeback: 0..0,
             buffer: Vec::new(),
             index: IndexBuilder::new(base_offset, index_interval_bytes),
             aborted: Vec::new(),
@@ -144,11 +148,26 @@ impl SegmentWriter {
     }
 
     fn write(&mut self, dir: &PartitionDir) -> Result<()> {
-        let path = || dir.file(name(self.base_offset, FileKind::Log));
+        let name = name(self.base_offset, FileKind::Log);
+        let path = || dir.file(name);
         let written = self.file.write_all_at(&self.buffer, u64::from(self.written));
         written.disk("write", &path())?;
         self.written += self.buffer.len() as u32;
         self.buffer.clear();
+        self.write_back().disk("write", &path())
+    }
+
+    /// Writes the segment to the disk in steps. Otherwise its final sync would queue all of it in front of the syncs of rolls.
+    fn write_back(&mut self) -> std::io::Result<()> {
+        let end = u64::from(self.written) / WRITEBACK_BYTES * WRITEBACK_BYTES;
+        if end > self.writeback.end {
+            let next = self.writeback.end..end;
+            self.file.start_writeback(next.clone());
+            let previous = std::mem::replace(&mut self.writeback, next);
+            if !previous.is_empty() {
+                self.file.wait_for_writeback(previous)?;
+            }
+        }
         Ok(())
     }
 }
@@ -172,3 +191,4 @@ pub(crate) const FILES: [FileKind; 4] = [
     FileKind::TransactionIndex,
 ];
 const WRITE_BYTES: usize = 1 << 20;
+const WRITEBACK_BYTES: u64 = 4 << 20;

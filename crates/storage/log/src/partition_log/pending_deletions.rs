@@ -11,7 +11,7 @@ use std::mem;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
 use std::time::Duration;
 
-use klamm_io::Monotonic;
+use klamm_io::{FileHandle, Monotonic, OpenMode};
 use klamm_types::Offset;
 
 use super::producer_snapshots::ProducerSnapshots;
@@ -183,8 +183,17 @@ impl RetentionPlan {
 }
 
 impl DueFiles {
-    pub fn remove(&self) -> Result<()> {
-        self.names.iter().try_for_each(|name| self.dir.remove(*name))
+    /// Removes the files, and returns handles of the first few record files. The file system frees a file's space only when its
+    /// last handle closes, which takes up to a second for a full segment, so the caller should release its locks before it drops them.
+    pub fn remove(&self) -> Result<Vec<FileHandle>> {
+        let segments = self.names.iter().filter(|name| name.kind == FileKind::Log);
+        let opened = segments.take(OPEN_REMOVED_FILES_MAX).filter_map(|name| {
+            let path = self.dir.file(*name);
+            self.dir.env.disk.open(&path, OpenMode::Read).ok()
+        });
+        let handles = opened.collect();
+        self.names.iter().try_for_each(|name| self.dir.remove(*name))?;
+        Ok(handles)
     }
 }
 
@@ -251,6 +260,7 @@ fn rename_file(dir: &PartitionDir, name: FileName) -> Result<Option<FileName>> {
     }
 }
 
+const OPEN_REMOVED_FILES_MAX: usize = 8;
 const SEGMENT_FILES: [FileKind; 5] = [
     FileKind::Log,
     FileKind::OffsetIndex,
