@@ -1,22 +1,18 @@
 package main
 
 // The floor is the least that three replicas can cost: processes that only send, receive and write the records of a steady
-// load, in the pattern of Kafka's protocol. This file connects them and runs the load, and floor_node_linux.go is one process.
+// load, in the pattern of Kafka's protocol. This file connects them to the load of plain.go, and floor_node_linux.go is one process.
 
 import (
 	"bufio"
 	"encoding/binary"
 	"flag"
 	"io"
-	"math/rand"
 	"net"
 	"os"
 	"os/exec"
-	"sort"
 	"strconv"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"time"
 )
 
@@ -96,50 +92,17 @@ func consumeFloor(connection net.Conn, receive func(time.Time)) {
 
 func floor() {
 	clients := startFloorNodes()
-	var mu sync.Mutex
-	var latencies []float64
-	start := time.Now()
-	from := start.Add(time.Second)
-	for _, connections := range clients {
-		for index := range *conns {
+	runPlainLoad(func(index int, receive func(time.Time)) func(int, time.Time) {
+		for _, connections := range clients {
 			go io.Copy(io.Discard, connections[index])
-			go consumeFloor(connections[*conns+index], func(sent time.Time) {
-				mu.Lock()
-				defer mu.Unlock()
-				if sent.After(from) {
-					latencies = append(latencies, time.Since(sent).Seconds()*1000)
-				}
-			})
+			go consumeFloor(connections[*conns+index], receive)
 		}
-	}
-	var expected atomic.Int64
-	var producers sync.WaitGroup
-	for index := range *conns {
-		producers.Go(func() {
-			record := make([]byte, *recsz)
-			gap := time.Duration(*conns) * time.Second / time.Duration(*rate)
-			for due := start; due.Before(from.Add(*dur)); due = due.Add(gap) {
-				time.Sleep(time.Until(due))
-				partition, now := rand.Intn(*parts), time.Now().Round(0)
-				binary.BigEndian.PutUint32(record, uint32(partition))
-				binary.BigEndian.PutUint64(record[4:], uint64(now.UnixNano()))
-				if now.After(from) {
-					expected.Add(1)
-				}
-				_, err := clients[partition%floorNodes][index].Write(record)
-				must(err)
-			}
-		})
-	}
-	time.Sleep(time.Until(from))
-	stopCount := startSyscallCount()
-	before, _ := cpu()
-	producers.Wait()
-	after, _ := cpu()
-	syscalls := stopCount()
-	time.Sleep(300 * time.Millisecond)
-	mu.Lock()
-	sort.Float64s(latencies)
-	report(withSyscalls(syscalls, len(latencies), map[string]any{"expected": expected.Load(), "got": len(latencies), "errs": 0,
-		"cores": (after - before) / dur.Seconds(), "p50_ms": pct(latencies, .5), "p99_ms": pct(latencies, .99)}))
+		record := make([]byte, *recsz)
+		return func(partition int, now time.Time) {
+			binary.BigEndian.PutUint32(record, uint32(partition))
+			binary.BigEndian.PutUint64(record[4:], uint64(now.UnixNano()))
+			_, err := clients[partition%floorNodes][index].Write(record)
+			must(err)
+		}
+	})
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"encoding/binary"
+	"flag"
 	"math/rand"
 	"sort"
 	"sync"
@@ -11,6 +12,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 )
+
+var isKeyless = flag.Bool("keyless", false, "send records without keys, so that a producer fills one batch at a time (steady)")
 
 // steady runs the workload of the OpenMessaging Benchmark: -c producers (linger 1 ms, acks=all, random keys) send a total of
 // -rate records per second to -p partitions, and -c consumers read them. Latency is measured from the time at which a record
@@ -83,7 +86,11 @@ func steady() {
 				if int64(binary.BigEndian.Uint64(v)) >= from.UnixNano() {
 					scheduled.Add(1)
 				}
-				prod.Produce(ctx, &kgo.Record{Key: binary.BigEndian.AppendUint32(nil, rand.Uint32()), Value: v}, acked)
+				record := &kgo.Record{Value: v}
+				if !*isKeyless {
+					record.Key = binary.BigEndian.AppendUint32(nil, rand.Uint32())
+				}
+				prod.Produce(ctx, record, acked)
 			}
 			flush, stop := context.WithTimeout(ctx, 30*time.Second)
 			if prod.Flush(flush) != nil {

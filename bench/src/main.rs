@@ -41,12 +41,13 @@ use crate::progress::Progress;
 use crate::workloads::external::ExternalCluster;
 use crate::workloads::{Bench, gray_failures};
 
-const HEADLINE_WORKLOADS: [&str; 7] = [
+const HEADLINE_WORKLOADS: [&str; 8] = [
     "start",
     "produce",
     "fetch",
     "e2e",
     "steady",
+    "open-messaging",
     "replication-cost",
     "distant-replicas",
 ];

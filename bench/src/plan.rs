@@ -42,6 +42,7 @@ pub(crate) const WORKLOADS: &[&str] = &[
     "takeover",
     "gray-failures",
     "steady",
+    "open-messaging",
     "replication-cost",
     "distant-replicas",
     "steady-single",

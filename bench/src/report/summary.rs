@@ -68,6 +68,7 @@ pub(super) const NODE_HEADLINES: &[Headline] = headlines! {
 const CLUSTER_HEADLINES: &[Headline] = headlines! {
     "replicated" MB_s "produce, 64 KiB batches, 3 replicas, `acks=all`" "MB/s";
     "replicated-e2e" p99_ms "end-to-end p99 latency at 1,000 records/s" "ms";
+    "open-messaging" p99_ms "end-to-end p99 latency at 50 MB/s on 16 partitions" "ms";
     "sustained" p99_ms "end-to-end p99 latency at 70 percent of the disk's rate" "ms";
     "steady-few" cores "CPU of all nodes at 10,000 records/s" "cores";
     "broker-killed" gap_ms "write outage after `kill -9` of a broker" "ms";

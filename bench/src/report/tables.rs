@@ -276,6 +276,14 @@ pub(super) const TABLES: &[Table] = tables! {
             p99_ms "p99 end-to-end latency, ms" None because "starved-jvms";
         }
     }
+    "open-messaging" {
+        "open-messaging" "50 MB/s on 16 partitions" {
+            cores "CPU of all nodes, cores" None;
+            p50_ms "p50 end-to-end latency, ms" None because "starved-jvms";
+            p99_ms "p99 end-to-end latency, ms" None because "starved-jvms";
+            p999_ms "p99.9 end-to-end latency, ms" None because "starved-jvms";
+        }
+    }
     "replication-cost,distant-replicas" {
         "replication-cost" "3,000 records/s on 100 partitions" {
             cores "CPU of all nodes, cores" None;
@@ -288,6 +296,11 @@ pub(super) const TABLES: &[Table] = tables! {
             cores "CPU of all nodes, cores" None;
             syscalls_per_record "system calls per record, count" None;
             p50_ms "p50 end-to-end latency, ms" None;
+        }
+        "one-record" "one record at a time, with the floor's clients" {
+            p50_ms "p50 end-to-end latency, ms" None;
+            floor_p50_ms "p50 end-to-end latency of the floor, ms" None;
+            floor_times "the first ÷ the second, factor" AtMost(1.5);
         }
         "synchronous" "a synchronous producer, next to 800 requests/s on each broker" {
             one_p50_ms "p50 latency to one broker, ms" None;
@@ -362,7 +375,7 @@ pub(super) const TABLES: &[Table] = tables! {
             disk_MB_s "write rate of the disk, MB/s" None;
             written_MB_s "write rate of all replicas, MB/s" None;
             p50_ms "p50 end-to-end latency, ms" None;
-            p99_ms "p99 end-to-end latency, ms" AtMost(50.0);
+            p99_ms "p99 end-to-end latency, ms" AtMost(30.0);
         }
     }
     "idle-partitions" {

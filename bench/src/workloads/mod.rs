@@ -142,6 +142,7 @@ const GROUPS: &[(&[&str], MeasureFn)] = &[
     (&["takeover"], followers::measure_takeover),
     (&["gray-failures"], gray_failures::measure),
     (&["steady"], steady::measure),
+    (&["open-messaging"], steady::measure_keyless),
     (&["replication-cost"], replication_cost::measure),
     (&["distant-replicas"], replication_cost::measure_distant),
     (&["steady-single", "fan-out", "max-rate"], single_node::measure),

@@ -43,8 +43,29 @@ pub(super) fn measure(bench: &Bench, journal: &mut Journal, implementation: Impl
             journal.add(counted);
         }
     }
+    measure_one_record(bench, journal, &nodes, &directory)?;
     nodes.iter_mut().try_for_each(Node::kill)?;
     measure_synchronous(bench, journal)
+}
+
+/// Sends records so rarely that each is consumed before the next, alternately to the floor and to the nodes.
+fn measure_one_record(bench: &Bench, journal: &mut Journal, nodes: &[Node], directory: &str) -> Result<()> {
+    let seconds = bench.plan.steady_seconds.div_ceil(3);
+    let load = format!("-rf 3 -p 3 -c 1 -rate 500 -d {seconds}s");
+    let run = |mode| {
+        let arguments: Vec<&str> = load.split(' ').chain(["-m", mode, "-dir", directory]).collect();
+        steady::check_delivery(bench.kload.run_on(nodes, "one-record", &arguments)?)
+    };
+    for number in 1..=bench.plan.steady_runs {
+        journal.progress.step(&format!("one-record: run {number}"));
+        let floor = run("floor")?.figure("p50_ms")?;
+        let mut own = run("plain")?;
+        let factor = own.figure("p50_ms")? / floor;
+        own.figures
+            .extend(figures([("floor_p50_ms", floor), ("floor_times", factor)]));
+        journal.add(own);
+    }
+    Ok(())
 }
 
 fn measure_synchronous(bench: &Bench, journal: &mut Journal) -> Result<()> {

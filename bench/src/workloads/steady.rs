@@ -49,6 +49,26 @@ pub(super) fn measure(bench: &Bench, journal: &mut Journal, implementation: Impl
     nodes.iter_mut().try_for_each(Node::kill)
 }
 
+/// Runs the usual workload of that benchmark: one producer, one consumer, records without keys, 16 partitions and 50 MB/s.
+pub(super) fn measure_keyless(bench: &Bench, journal: &mut Journal, implementation: Implementation) -> Result<()> {
+    let mut nodes = replicas::start(implementation, "open-messaging", &[MIN_IN_SYNC])?;
+    let rate = bench.plan.steady_rate * 5;
+    let arguments = format!("-p 16 -c 1 -keyless -rate {rate}");
+    let arguments: Vec<&str> = arguments.split(' ').collect();
+    let seconds = bench.plan.steady_seconds;
+    if implementation == Implementation::Kafka {
+        journal.progress.step("Kafka open-messaging: warm up");
+        run(bench, &nodes, "open-messaging", bench.plan.jvm_warm_seconds, &arguments)?;
+    }
+    for number in 1..=bench.plan.steady_runs {
+        journal
+            .progress
+            .step(&format!("{implementation} open-messaging: run {number}"));
+        journal.add(run(bench, &nodes, "open-messaging", seconds, &arguments)?);
+    }
+    nodes.iter_mut().try_for_each(Node::kill)
+}
+
 fn has_cores_for_three_jvms() -> bool {
     machine::cpu_count() >= 4
 }
