@@ -54,6 +54,13 @@ def test_the_documented_installation_runs_a_hardened_service(clean_root: Contain
     assert clean_root.shell(CONSUME).stdout.split() == ["1", "2", "3"]
 
 
+def test_the_service_gets_a_freshly_mounted_disk_but_no_directory_that_is_in_use(clean_root: Container) -> None:
+    clean_root.shell("mkdir --parents /var/lib/klamm/lost+found /var/log/klamm/other")
+    assert "/var/log/klamm is in use and keeps its owner" in clean_root.shell(COMMANDS[0], user="tester").stdout
+    owners = clean_root.shell("stat --format=%U /var/lib/klamm /var/lib/klamm/lost+found /var/log/klamm").stdout
+    assert owners.split() == ["klamm", "root", "root"]
+
+
 def test_an_upgrade_does_not_restart_and_removal_keeps_the_data(clean_root: Container) -> None:
     clean_root.shell("\n".join(COMMANDS), user="tester")
     clean_root.check_kcat()
