@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
 
-use crate::root;
+use crate::{root, steps};
 
 /// Returns a cargo command that behaves as if it had been typed in the workspace's root.
 pub(crate) fn cargo() -> Command {
@@ -16,6 +16,7 @@ pub(crate) fn cargo() -> Command {
 pub(crate) fn new(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     command.current_dir(root());
+    command.env("KLAMM_SKIPPED_FAULTS", steps::skipped_faults_path());
     // Remove the variables with which `cargo run` describes the xtask package. Some build scripts track those variables, so
     // a nested cargo would rerun the scripts and rebuild everything that depends on them.
     for (name, _) in std::env::vars().filter(|(name, _)| is_package_variable(name)) {

@@ -4,8 +4,8 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::command;
 use crate::variant::{self, Variant};
+use crate::{command, steps};
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
@@ -26,6 +26,14 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     build_harness()?;
     let status = harness().args(&options.arguments).status();
     let status = status.context("cannot start klamm-compat")?;
+    // The harness's own summary counts only whole cases.
+    let skipped = steps::take_skipped_faults(&steps::skipped_faults_path());
+    if !skipped.is_empty() {
+        println!(
+            "{} faults were skipped, because this host cannot inject them",
+            skipped.len()
+        );
+    }
     ensure!(status.success(), "klamm-compat failed ({status})");
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! Runs the steps of a task, prints the duration of each, and ends with the line `N passed, M failed, K skipped`.
 
 use std::fmt;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -26,6 +27,18 @@ pub(crate) fn run_recorded<T>(
     let result = step();
     let recorded = journal.record(name, result.is_ok());
     result.and_then(|value| recorded.map(|()| value))
+}
+
+/// Returns the file in which this task's tests list the faults that the host cannot inject.
+pub(crate) fn skipped_faults_path() -> PathBuf {
+    std::env::temp_dir().join(format!("klamm-skipped-faults-{}", std::process::id()))
+}
+
+/// Returns the lines of that file, and removes it. It exists only if a fault was skipped.
+pub(crate) fn take_skipped_faults(path: &Path) -> Vec<String> {
+    let text = std::fs::read_to_string(path).unwrap_or_default();
+    let _ = std::fs::remove_file(path);
+    text.lines().map(str::to_owned).collect()
 }
 
 /// The outcomes of the steps that have run.
@@ -55,6 +68,7 @@ impl Steps {
         let start = Instant::now();
         let mut steps = Self::default();
         let result = task(&mut steps);
+        steps.skipped.extend(take_skipped_faults(&skipped_faults_path()));
         eprintln!("== summary");
         for outcome in &steps.outcomes {
             eprintln!("{outcome}");
@@ -126,6 +140,14 @@ mod tests {
     use anyhow::anyhow;
 
     use super::*;
+
+    #[test]
+    fn the_faults_that_tests_could_not_inject_are_reported_once() {
+        let path = skipped_faults_path().with_extension("test");
+        std::fs::write(&path, "a full disk\na hung disk\n").unwrap();
+        assert_eq!(take_skipped_faults(&path), ["a full disk", "a hung disk"]);
+        assert!(take_skipped_faults(&path).is_empty());
+    }
 
     #[test]
     fn a_failed_attempt_fails_the_task_after_the_remaining_steps() {

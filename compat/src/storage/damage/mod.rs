@@ -86,10 +86,7 @@ fn select(context: &CaseContext<'_>) -> Result<Vec<Combination>> {
     }
     if !(rustix::process::getuid().is_root() && Path::new("/dev/loop-control").exists()) {
         for combination in combinations.extract_if(.., |combination| combination.needs_loop_device()) {
-            ensure!(
-                std::env::var_os("KLAMM_REQUIRE_FAULTS").is_none(),
-                "run this check as root on a host with loop devices, which are needed for: {combination}"
-            );
+            klamm_testkit::skip_fault(&format!("{combination}, because it needs root and loop devices"))?;
             println!("  not run, because it needs root and loop devices: {combination}");
         }
     }

@@ -1,11 +1,9 @@
 //! Runs the runbooks of `docs/operating/disk-failures.md` on three nodes, one of which has a faulty disk.
 //!
 //! A full disk needs user namespaces, and a slow or hung one needs seccomp notifications. On a host that denies them, those tests
-//! print that they were skipped.
+//! are reported as skipped.
 
-use std::io::Write;
-
-use klamm_testkit::{directory_id, wait_until};
+use klamm_testkit::{directory_id, skip_fault, wait_until};
 
 use super::faulty_cluster::FaultyCluster;
 use super::shell::RunningCommand;
@@ -133,10 +131,8 @@ fn start_if_supported(cluster: &mut FaultyCluster, wrapper: &str) -> bool {
     if is_supported {
         cluster.start_all(wrapper);
     } else {
-        let message = format!("skipped a runbook of {DOCUMENT}, because this host cannot inject its fault: {printed}");
-        assert!(std::env::var_os("KLAMM_REQUIRE_FAULTS").is_none(), "{message}");
-        // The test harness would hide the output of `eprintln!`.
-        std::io::stderr().write_all(message.as_bytes()).unwrap();
+        let test = std::thread::current().name().unwrap_or(DOCUMENT).to_owned();
+        skip_fault(&format!("{test}, because this host cannot inject its fault: {printed}")).unwrap();
     }
     is_supported
 }
