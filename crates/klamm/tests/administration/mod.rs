@@ -4,6 +4,7 @@ mod api_versions;
 mod backup;
 mod client_tools;
 pub(crate) mod cluster;
+mod cordons;
 mod dead_letter_queues;
 mod json_output;
 mod leader_election;

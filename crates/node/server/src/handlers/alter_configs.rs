@@ -1,7 +1,8 @@
 //! AlterConfigs, versions 0 to 2, and IncrementalAlterConfigs, versions 0 and 1.
 //!
 //! The broker validates its own new configuration, and applies log levels itself without persisting them (KIP-412,
-//! incremental only). The rest is forwarded to the controller, and the results are merged in request order.
+//! incremental only). The rest is forwarded to the controller, and the results are merged in request order. The response to a
+//! change of `cordoned.log.dirs` waits until the controller places replicas accordingly.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +19,7 @@ use klamm_types::{ErrorCode, NodeId};
 
 use crate::authorization::{Access, Operation, Resource};
 use crate::broker::{Broker, envelope};
-use crate::config::{LEVELS, ListenerChange, LogLevels, ROOT_LOGGER};
+use crate::config::{BrokerChange, BrokerChanges, LEVELS, ListenerChange, LogLevels, ROOT_LOGGER};
 use crate::controller::ControllerNode;
 use crate::error_code::Failure;
 use crate::request::{Call, HandlerOutcome, Origin, RequestError, ResponseBuffer};
@@ -41,33 +42,38 @@ pub(crate) fn legacy(
         .map(|r| (r.resource_type, r.resource_name.clone()))
         .collect();
     let mut local_results = reject_duplicates(&ids);
-    let mut listener_changes = Vec::new();
+    let mut changes = BrokerChanges::default();
     for (resource, id) in request.resources.iter().zip(&ids) {
         if local_results.contains_key(id) {
             continue;
         }
         match check_legacy(session, resource) {
-            Ok(change) => listener_changes.extend(change.map(|change| (id.clone(), change))),
+            Ok(change) => changes.add(id, change, request.validate_only),
             Err(failure) => drop(local_results.insert(id.clone(), failure)),
         }
     }
     let mut remaining = request;
-    let forwarder = session.broker.forwarder.clone();
+    let broker = session.broker.clone();
     let to = session.call.to;
     let header = envelope(session.call, |_| Ok(()))?;
     Ok(HandlerOutcome::defer(to, async move {
-        local_results.extend(rehearse(listener_changes).await);
+        local_results.extend(rehearse(changes.listeners).await);
         remaining
             .resources
             .retain(|r| !local_results.contains_key(&(r.resource_type, r.resource_name.clone())));
         let envelope = with_body(header, &remaining, to.version)?;
         let mut results = local_results;
         if !remaining.resources.is_empty() {
-            let response = forwarder.forward(&envelope, to, &remaining).await?;
+            let response = broker.forwarder.forward(&envelope, to, &remaining).await?;
             results.extend(response.responses.into_iter().map(|r| {
                 let failure = failure(r.error_code, r.error_message);
                 ((r.resource_type, r.resource_name), failure)
             }));
+        }
+        if let Some((id, paths)) = changes.cordon
+            && results.get(&id).is_some_and(|result| result.code == ErrorCode::NONE)
+        {
+            broker.resources.wait_for_cordon(broker.node_id, &paths).await;
         }
         let responses = pair_with_results(ids, &results);
         let responses = responses.map(
@@ -94,23 +100,23 @@ pub(crate) fn incremental(
 ) -> Result<HandlerOutcome, RequestError> {
     let ids = resource_ids(&request);
     let mut local_results = reject_duplicates(&ids);
-    let mut listener_changes = Vec::new();
+    let mut changes = BrokerChanges::default();
     for (resource, id) in request.resources.iter().zip(&ids) {
         if local_results.contains_key(id) {
             continue;
         }
         match check_incremental(session, resource, request.validate_only) {
-            Ok(NextStep::Forward(change)) => listener_changes.extend(change.map(|change| (id.clone(), change))),
+            Ok(NextStep::Forward(change)) => changes.add(id, change, request.validate_only),
             Ok(NextStep::Done) => drop(local_results.insert(id.clone(), Failure::default())),
             Err(failure) => drop(local_results.insert(id.clone(), failure)),
         }
     }
     let mut remaining = request;
-    let forwarder = session.broker.forwarder.clone();
+    let broker = session.broker.clone();
     let to = session.call.to;
     let header = envelope(session.call, |_| Ok(()))?;
     Ok(HandlerOutcome::defer(to, async move {
-        local_results.extend(rehearse(listener_changes).await);
+        local_results.extend(rehearse(changes.listeners).await);
         remaining
             .resources
             .retain(|r| !local_results.contains_key(&(r.resource_type, r.resource_name.clone())));
@@ -118,8 +124,16 @@ pub(crate) fn incremental(
         let response = if remaining.resources.is_empty() {
             IncrementalAlterConfigsResponse::default()
         } else {
-            forwarder.forward(&envelope, to, &remaining).await?
+            broker.forwarder.forward(&envelope, to, &remaining).await?
         };
+        if let Some(((kind, name), paths)) = changes.cordon
+            && response
+                .responses
+                .iter()
+                .any(|r| (r.resource_type, &r.resource_name, r.error_code) == (kind, &name, 0))
+        {
+            broker.resources.wait_for_cordon(broker.node_id, &paths).await;
+        }
         Ok(assemble(ids, local_results, response))
     }))
 }
@@ -192,14 +206,14 @@ fn resource_ids(request: &IncrementalAlterConfigsRequest) -> Vec<ResourceId> {
 /// Whether a resource still has to go to the controller.
 enum NextStep {
     /// The resource is forwarded, unless it has a listener change whose rehearsal fails.
-    Forward(Option<ListenerChange>),
+    Forward(BrokerChange),
     Done,
 }
 
 fn check_legacy(
     session: &Session<'_>,
     resource: &alter_configs_request::AlterConfigsResource,
-) -> Result<Option<ListenerChange>, Failure> {
+) -> Result<BrokerChange, Failure> {
     let configs = &resource.configs;
     check_keys(
         configs
@@ -217,7 +231,7 @@ fn check_legacy(
             let stored = stored_overrides(session, &resource.resource_name)?;
             check_broker(session.broker, &resource.resource_name, &stored, &updated)
         }
-        Some(ResourceType::Topic | ResourceType::ClientMetrics | ResourceType::Group) => Ok(None),
+        Some(ResourceType::Topic | ResourceType::ClientMetrics | ResourceType::Group) => Ok(BrokerChange::default()),
         // Only IncrementalAlterConfigs can change log levels.
         Some(ResourceType::BrokerLogger) | None => Err(unknown_type(resource.resource_type)),
     }
@@ -245,7 +259,9 @@ fn check_incremental(
             let updated = apply(&stored, configs)?;
             check_broker(broker, &resource.resource_name, &stored, &updated).map(NextStep::Forward)
         }
-        Some(ResourceType::Topic | ResourceType::ClientMetrics | ResourceType::Group) => Ok(NextStep::Forward(None)),
+        Some(ResourceType::Topic | ResourceType::ClientMetrics | ResourceType::Group) => {
+            Ok(NextStep::Forward(BrokerChange::default()))
+        }
         None => Err(unknown_type(resource.resource_type)),
     }
 }
@@ -290,12 +306,7 @@ fn check_keys<'a>(keys: impl Iterator<Item = (&'a str, bool)>) -> Result<(), Fai
 }
 
 /// Validates new configs for this broker, or for all brokers if the name is empty.
-fn check_broker(
-    broker: &Broker,
-    name: &str,
-    stored: &Overrides,
-    updated: &Overrides,
-) -> Result<Option<ListenerChange>, Failure> {
+fn check_broker(broker: &Broker, name: &str, stored: &Overrides, updated: &Overrides) -> Result<BrokerChange, Failure> {
     let is_per_broker = !name.is_empty();
     if is_per_broker {
         let id: i32 = name
@@ -324,7 +335,7 @@ fn check_broker(
         check_cordon(&layers, updated)?;
         check_security(broker, &layers, updated, &changed)
     } else {
-        Ok(None)
+        Ok(BrokerChange::default())
     }
 }
 
@@ -342,14 +353,14 @@ fn check_cordon(layers: &BrokerConfigs, updated: &Overrides) -> Result<(), Failu
         .map_err(|error| invalid(error.message().to_owned()))
 }
 
-/// Checks that the new key stores and trust stores can replace the current stores, and returns the change to the listeners.
+/// Checks that the new key stores and trust stores can replace the current stores, and returns the change's effects.
 /// The stores are read on the calling thread, because they are small and only an operator changes them.
 fn check_security(
     broker: &Broker,
     layers: &BrokerConfigs,
     updated: &Overrides,
     changed: &BTreeSet<&str>,
-) -> Result<Option<ListenerChange>, Failure> {
+) -> Result<BrokerChange, Failure> {
     let config = layers.with_broker_overrides(updated);
     let config = config.map_err(|errors| invalid(errors.to_string()))?;
     if !changed.is_empty() {
@@ -360,7 +371,7 @@ fn check_security(
             ))
         })?;
     }
-    Ok(ListenerChange::between(&broker.security, broker.configs.node(), config))
+    Ok(BrokerChange::between(&broker.security, broker.configs.node(), config))
 }
 
 /// Returns an error for each resource whose listener change would prevent the broker's next start.

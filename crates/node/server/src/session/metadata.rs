@@ -105,6 +105,16 @@ impl MetadataView {
         let has_features = |newest: &PublishedImage| newest.image.features.metadata_version.is_some();
         self.0.wait_until(has_features).await;
     }
+
+    /// Waits until a broker's registration has exactly these cordoned directories, unless it reports none at all.
+    pub(super) async fn wait_for_cordon(&self, broker: NodeId, expected: &BTreeSet<Uuid>) {
+        let is_registered = |newest: &PublishedImage| {
+            let registration = newest.image.cluster.broker(broker);
+            let cordoned = registration.and_then(|registration| registration.cordoned_directories.as_ref());
+            cordoned.is_none_or(|ids| BTreeSet::from_iter(ids.iter().copied()) == *expected)
+        };
+        self.0.wait_until(is_registered).await;
+    }
 }
 
 impl Metadata {

@@ -1,5 +1,6 @@
 //! Waits until this broker's metadata and replicas have caught up with the partitions that a request names.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use klamm_io::time;
 use klamm_metadata::PartitionRegistration;
 use klamm_quorum::PublishedImage;
 use klamm_replica::Leadership;
-use klamm_types::{PartitionId, Uuid};
+use klamm_types::{NodeId, PartitionId, Uuid};
 
 use super::resources::Resources;
 
@@ -51,6 +52,16 @@ impl Resources {
         let offset = self.metadata.last_offset();
         let _ = time::timeout(WAIT_MAX, readiness.wait_for_leaderships(leaderships, offset)).await;
     }
+
+    /// Waits briefly until the controller knows that `paths` are the cordoned log directories of this broker. It learns that
+    /// from a heartbeat, which follows the change of the configuration.
+    pub(crate) async fn wait_for_cordon(&self, node_id: NodeId, paths: &[String]) {
+        let directories = self.replicas.directories().iter();
+        let cordoned =
+            directories.filter(|directory| paths.iter().any(|path| directory.log_dir().path() == Path::new(path)));
+        let expected = cordoned.map(|directory| directory.id()).collect();
+        let _ = time::timeout(CORDON_WAIT_MAX, self.metadata.wait_for_cordon(node_id, &expected)).await;
+    }
 }
 
 /// Looks up a partition in the metadata.
@@ -73,3 +84,4 @@ const LAG_MAX: Duration = Duration::from_millis(250);
 
 /// Maximum time to wait for leadership. It is longer than a log takes to open, unless very many logs are opened together.
 const WAIT_MAX: Duration = Duration::from_secs(5);
+const CORDON_WAIT_MAX: Duration = Duration::from_secs(2);
