@@ -36,8 +36,14 @@ pub enum QuorumError {
     /// Raft requested a write of records that no Fetch response delivered. This indicates a bug.
     #[error("cannot append records to the metadata log that were never fetched")]
     NotFetched,
-    #[error(transparent)]
-    ElectionState(#[from] ElectionStateError),
+    #[error(
+        "{}: {reason}. The file records this node's vote, so a voter must not run without it: format an empty directory \
+         with a new directory id for this node (kafka-storage format), then replace the voter (kafka-metadata-quorum \
+         remove-controller, then add-controller). On a node that is only a broker, or if this node is the only voter, \
+         delete the file instead",
+        .path.display()
+    )]
+    ElectionState { path: PathBuf, reason: ElectionStateError },
     #[error("{file}: {reason}")]
     Snapshot { file: String, reason: RecordsError },
     #[error("metadata log at offset {offset}: {reason}")]

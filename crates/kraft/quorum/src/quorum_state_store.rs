@@ -65,8 +65,11 @@ impl QuorumStateStore {
             return Ok(None);
         }
         let bytes = self.disk.read(path)?;
-        let state = ElectionState::decode(&String::from_utf8_lossy(&bytes)).map_err(QuorumError::ElectionState)?;
-        Ok(Some(state))
+        let state = ElectionState::decode(&String::from_utf8_lossy(&bytes));
+        state.map(Some).map_err(|reason| QuorumError::ElectionState {
+            path: path.to_owned(),
+            reason,
+        })
     }
 
     /// Copies a file unless the target already has its content, so that a restart usually needs no disk space.
@@ -123,7 +126,7 @@ mod tests {
             assert_eq!(delete_and_start(8).unwrap(), None);
 
             disk.replace(&dir.join("quorum-state.backup"), b"{").unwrap();
-            assert!(matches!(start(8), Err(QuorumError::ElectionState(_))));
+            assert!(matches!(start(8), Err(QuorumError::ElectionState { .. })));
         });
     }
 }

@@ -76,6 +76,8 @@ fn a_corrupt_quorum_state_file_prevents_startup() {
     check(LOG, garbage, Some("quorum-state file is not valid JSON"));
     let empty = |io: &Io, dir: &Path| modify_file(io, &dir.join("quorum-state"), Vec::clear);
     check(LOG, empty, Some("quorum-state file is not valid JSON"));
+    check(LOG, empty, Some("__cluster_metadata-0/quorum-state: "));
+    check(LOG, empty, Some("format an empty directory"));
 }
 
 #[test]
