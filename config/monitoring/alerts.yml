@@ -105,6 +105,13 @@ groups:
         annotations:
           summary: "A write on {{ $labels.instance }} has not returned for {{ $value }} seconds."
           action: Check the disk, and follow "Hung disk" in docs/operating/disk-failures.md.
+      - alert: DiskSlow
+        expr: rate(klamm_log_directory_slow_ms_total[5m]) > 100
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Writes to {{ $labels.logDirectory }} on {{ $labels.instance }} are late for more than a tenth of the time."
+          action: Follow "Slow disk" in docs/operating/disk-failures.md.
       - alert: DamagedSegments
         expr: klamm_log_damaged_segments > 0
         for: 15m
@@ -118,6 +125,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has set aside {{ $value }} bytes of {{ $labels.kind }} records that their partitions may lack."
           action: Run klamm status, and follow "Set-aside records" in docs/operating/power-loss.md.
+      # The second half covers a broker that discards the records before its first scrape after a long absence.
+      - alert: CommittedRecordsDiscarded
+        expr: increase(klamm_log_committed_discards_total[1h]) > 0 or (klamm_log_committed_discards_total > 0 unless klamm_log_committed_discards_total offset 1h)
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has discarded committed records that their leader lacks, and could not set them aside."
+          action: Search the broker's log for "discarding the committed", and follow "Checking consumers after a loss" in docs/operating/power-loss.md.
       - alert: PartitionsUncleanable
         expr: kafka_log_logcleanermanager_uncleanable_partitions_count > 0
         for: 15m

@@ -38,6 +38,19 @@ fn a_node_starts_stops_cleanly_and_starts_again() {
 }
 
 #[test]
+fn a_node_that_waits_for_a_disk_at_startup_names_the_directory() {
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().join("data");
+    std::fs::create_dir(&data).unwrap();
+    // Opening a pipe without a writer blocks, as a call to a hung disk does.
+    let created = Command::new("mkfifo").arg(data.join("meta.properties")).status();
+    assert!(created.unwrap().success());
+    let file = write_properties(dir.path(), &data, reserve_port_pair(), "");
+    let expected = format!("the startup is waiting for the disk of {}", data.display());
+    PipedNode::start_until(klamm().arg("server").arg(file), &expected).kill();
+}
+
+#[test]
 fn a_node_notifies_its_service_manager() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("notify").display().to_string();

@@ -10,7 +10,7 @@ use klamm_config::{ConfigErrors, DEFAULT_CLUSTER_ID, Environment, NodeConfig, Th
 use klamm_config_loader::{LocalSource, read_node_properties, resolve_node_properties};
 use klamm_io::{Io, ProcessEnvironment, RealDisk, ServiceState, block_on, raise_open_files_limit};
 use klamm_logging as logging;
-use klamm_node::{Node, NodeOptions, parse_override, port_in_use};
+use klamm_node::{Node, NodeOptions, parse_override, port_in_use, run_disk_step};
 use klamm_quorum::{FormatError, FormatOptions, FormatStep, format_with_progress};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -92,7 +92,10 @@ pub(crate) fn serve_with_setup(config: Arc<NodeConfig>, on_started: impl FnOnce(
         tracing::warn!(error = %e, "cannot raise the file descriptor limit");
     }
     let io = Io::real(ThreadCounts::disk(&config))?;
-    reject_unfinished_upgrade(&io, &config)?;
+    let job_io = io.clone();
+    let job_config = config.clone();
+    let check = move || reject_unfinished_upgrade(&job_io, &job_config);
+    block_on(run_disk_step(&io, &config.metadata_log_dir(), check))??;
     log_warnings(config.warnings());
     log_thread_counts(&config, io.cpu_count);
     io.warn_if_cores_are_limited();

@@ -30,6 +30,7 @@ use crate::broker_listeners::{self, BrokerListeners};
 use crate::broker_metadata::MetadataSubscribers;
 use crate::broker_threads::BrokerThreads;
 use crate::directories::{self, LockedDirectory};
+use crate::disk_wait::run_disk_step;
 use crate::membership::{self, Incarnation};
 use crate::remote_storage;
 use crate::self_healing;
@@ -85,12 +86,12 @@ impl BrokerServer {
         let addresses = broker_listeners::addresses(&sockets)?;
         let listeners = BrokerListeners::start(shared, sockets);
         let SharedServer { io, config, quorum, .. } = shared;
+        let replicas = open_replicas(io, config, directories).await?;
         let session = start_session(shared);
         let threads = BrokerThreads::start(io, config)?;
         let background = &threads.background;
         let suspended = threads.background.suspend();
         let subscribers = MetadataSubscribers::new(shared, &session, listeners.clone(), &threads);
-        let replicas = open_replicas(io, config, directories)?;
         let remote_logs = remote_storage::connect(shared, storage, &replicas)?;
         let (coordinators, share_partitions) = start_coordinators(shared, &replicas, &subscribers, &threads);
         let incarnation = Incarnation::new(io, &replicas, session.clone());
@@ -300,17 +301,21 @@ fn start_lease(shared: &SharedServer, session: &BrokerSession, applied: &watch::
     }
 }
 
-fn open_replicas(
+async fn open_replicas(
     io: &Io,
     config: &Arc<NodeConfig>,
     locked: &[LockedDirectory],
 ) -> Result<Arc<ReplicaManager>, StartError> {
     let log_dirs = config.log_dirs();
     tracing::info!(target: "kafka.log.LogManager", "Loading logs from log dirs {}", log_dirs.join(", "));
-    let is_log_dir = |dir: &&LockedDirectory| log_dirs.iter().any(|path| Path::new(path) == dir.log_dir.path());
     let mut opened = Vec::new();
-    for dir in locked.iter().filter(is_log_dir) {
-        match Directory::open(dir.log_dir.clone(), dir.id) {
+    for dir in locked {
+        let Some(name) = log_dirs.iter().find(|path| Path::new(path) == dir.log_dir.path()) else {
+            continue;
+        };
+        let log_dir = dir.log_dir.clone();
+        let id = dir.id;
+        match run_disk_step(io, name, move || Directory::open(log_dir, id)).await {
             Ok(directory) => opened.push(Arc::new(directory)),
             Err(error) => directories::log_skipped_directory(dir.log_dir.path(), &error),
         }
@@ -356,7 +361,12 @@ fn start_replication(
     let tasks = shared.io.tasks.child("replication");
     // The pool grows with the number of fetchers.
     let threads = Arc::new(shared.io.network_threads("klamm-fetch", 1, tasks.clone())?);
-    replicas.start_fetching(&threads, incarnation, shared.inter_broker_security());
+    replicas.start_fetching(
+        &threads,
+        &shared.cluster_id,
+        incarnation,
+        shared.inter_broker_security(),
+    );
     let channel = membership::controller_channel(shared, "alter-partition", membership::FORWARDING_RETRY_TIMEOUT);
     start_alter_partition_sender(replicas.clone(), shared.metadata.clone(), channel, &tasks);
     Ok(threads)

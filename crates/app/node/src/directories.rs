@@ -12,6 +12,7 @@ use klamm_log::{LogDir, LogError, MetaProperties};
 use klamm_quorum::METADATA_LOG_DIR;
 use klamm_types::Uuid;
 
+use crate::disk_wait::run_disk_step;
 use crate::start_error::StartError;
 
 /// A locked log directory whose identity has been verified.
@@ -35,8 +36,14 @@ pub struct DirectoryInspection {
 }
 
 /// Validates the log directories, and locks those that the node's roles use.
-pub(crate) fn lock_all(io: &Io, config: &NodeConfig) -> Result<(String, Vec<LockedDirectory>), StartError> {
-    let inspection = inspect(io, config);
+pub(crate) async fn lock_all(io: &Io, config: &Arc<NodeConfig>) -> Result<(String, Vec<LockedDirectory>), StartError> {
+    let mut paths = config.log_dirs();
+    if !paths.contains(&config.metadata_log_dir()) {
+        paths.push(config.metadata_log_dir());
+    }
+    let job_io = io.clone();
+    let job_config = config.clone();
+    let inspection = run_disk_step(io, &paths.join(" or "), move || inspect(&job_io, &job_config)).await;
     for (path, error) in &inspection.skipped {
         log_skipped_directory(path, error);
     }
@@ -46,7 +53,10 @@ pub(crate) fn lock_all(io: &Io, config: &NodeConfig) -> Result<(String, Vec<Lock
     let metadata_dir = PathBuf::from(config.metadata_log_dir());
     let mut directories = Vec::new();
     for (path, properties) in inspection.used {
-        match lock_and_identify(io, &path, properties) {
+        let job_io = io.clone();
+        let job_path = path.clone();
+        let name = path.display().to_string();
+        match run_disk_step(io, &name, move || lock_and_identify(&job_io, &job_path, properties)).await {
             Err(StartError::LogDir { source, .. }) if path != metadata_dir => log_skipped_directory(&path, &source),
             directory => directories.push(directory?),
         }
@@ -137,6 +147,8 @@ fn lock_and_identify(io: &Io, path: &Path, properties: MetaProperties) -> Result
         let path = path.display();
         tracing::warn!(target: "kafka.log.LogManager", "{path} is full: using the reserved disk space to start");
     }
+    // A frozen file system blocks only writes, so write once while a delay is still reported. A later write reports any error.
+    let _ = log_dir.touch_reserve();
     let id = ensure_directory_id(io, &log_dir, properties).map_err(log_dir_error)?;
     Ok(LockedDirectory {
         log_dir: Arc::new(log_dir),

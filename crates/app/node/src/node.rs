@@ -78,11 +78,11 @@ impl Node {
         let security = NodeSecurity::load(&io, &config).await?;
         let storage = remote_storage::open_storage(&io, &config)?;
         let agent = AgentSettings::load(&io, &config).await?;
-        let (cluster_id, directories) = directories::lock_all(&io, &config)?;
+        let (cluster_id, directories) = directories::lock_all(&io, &config).await?;
         let broker_sockets = bind(&io, &config, config.listeners().bound_for_brokers()).await?;
         let controller_sockets = bind(&io, &config, config.listeners().bound_for_controllers()).await?;
         let controller_addresses = addresses(&controller_sockets)?;
-        let mut publisher = MetadataPublisher::new();
+        let mut publisher = MetadataPublisher::for_cluster(&cluster_id);
         publisher.log_changes(ChangeLog::new(config.node_id(), config.is_controller()));
         let mut http = HttpServer::start(&io, &config, &security, &mut publisher).await?;
         let mut registry = RegistryListeners::bind(&io, &config, &security).await?;

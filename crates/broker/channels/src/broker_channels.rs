@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::TryFutureExt;
 use futures_util::future::join_all;
 use klamm_client::{
-    BrokerSender, ClientError, Connection, ConnectionConfig, GroupPosition, PartitionClient, ReadPosition,
+    BrokerSender, ClientError, Connection, ConnectionConfig, GroupPosition, PartitionClient, PeerCheck, ReadPosition,
     UnreadByPosition, find_unread,
 };
 use klamm_io::{BoxFuture, Io, LogRateLimiter, Monotonic, time};
@@ -31,7 +31,7 @@ struct Shared {
     connection: ConnectionConfig,
     /// The connections, keyed by broker ID and lane. A lane is one of several independent connections to the same broker.
     channels: Mutex<BTreeMap<(NodeId, u8), Arc<Channel>>>,
-    authentication_warnings: LogRateLimiter,
+    rejection_warnings: LogRateLimiter,
     /// The time at which a query for unread records last timed out, for each leader.
     timed_out_leaders: Mutex<BTreeMap<i32, Monotonic>>,
 }
@@ -56,7 +56,7 @@ impl BrokerChannels {
             listener: listener.to_owned(),
             connection,
             channels: Mutex::default(),
-            authentication_warnings: LogRateLimiter::new(),
+            rejection_warnings: LogRateLimiter::new(),
             timed_out_leaders: Mutex::default(),
         }))
     }
@@ -178,11 +178,17 @@ impl Shared {
         destination: &'a Destination,
     ) -> BoxFuture<'a, Result<Connection, ClientError>> {
         let fenced = wait_until_fenced(self.metadata.clone(), to, destination.epoch);
-        let config = self.connection.clone();
+        let config = ConnectionConfig {
+            peer_check: PeerCheck::for_broker(self.metadata.cluster_id(), to),
+            ..self.connection.clone()
+        };
         let opening = Connection::open_until_fenced(&self.io, &destination.host, destination.port, config, fenced);
         Box::pin(opening.inspect_err(move |error| {
-            // Log authentication failures here, because callers retry silently after any failure.
-            if error.is_authentication_failure() && self.authentication_warnings.is_due(self.io.clock.monotonic()) {
+            // Log rejections here, because callers retry silently after any failure.
+            let is_due = || self.rejection_warnings.is_due(self.io.clock.monotonic());
+            if error.is_wrong_broker() && is_due() {
+                tracing::warn!(broker = %to, listener = self.listener, %error, "cannot connect to another broker");
+            } else if error.is_authentication_failure() && is_due() {
                 tracing::warn!(
                     broker = %to, listener = self.listener, %error,
                     "the TLS handshake or authentication with another broker failed"

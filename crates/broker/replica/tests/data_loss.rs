@@ -288,7 +288,7 @@ fn metadata_from_before_the_registration_changes_no_log() {
             let io = broker.host.kill();
             let (manager, config) = create_manager(&broker.host, NODE, &[0], None, "");
             let threads = Arc::new(io.network_threads("test", 1, io.tasks.child("fetchers")).unwrap());
-            manager.start_fetching(&threads, topic_id(9), ClientSecurity::default());
+            manager.start_fetching(&threads, "cluster", topic_id(9), ClientSecurity::default());
             manager.start_housekeeping(&io.tasks, &config);
             let first = MetadataDelta::from_snapshot(MetadataImage::default(), broker.image.clone());
             manager.apply_metadata(&first, &broker.image);

@@ -301,6 +301,12 @@ fn metrics_are_collected_while_an_append_hangs() {
         let blocked = find("klamm_replica_blocked_partitions").unwrap();
         assert!(matches!(blocked.reading, Reading::Gauge(1..)));
         assert!(find("kafka_log_log_size").is_some());
+        wait_until(|| broker.manager.longest_disk_hang().is_zero()).await;
+        let samples = broker.io.metrics.list();
+        let mut delays = samples
+            .iter()
+            .filter(|sample| sample.metric.name == "klamm_log_directory_slow_ms_total");
+        assert!(delays.any(|sample| matches!(sample.reading, Reading::Counter(400..))));
         assert!(find("kafka_server_brokertopicmetrics_bytesin_total").is_some());
     };
     klamm_io::block_on(test).unwrap();

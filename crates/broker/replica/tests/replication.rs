@@ -488,7 +488,7 @@ fn a_broker_leads_nothing_before_it_is_registered() {
         let io = broker.host.io();
         let incarnation = Uuid::from_u64_pair(5, 1);
         let threads = Arc::new(io.network_threads("test", 1, io.tasks.child("fetchers")).unwrap());
-        manager.start_fetching(&threads, incarnation, ClientSecurity::default());
+        manager.start_fetching(&threads, "cluster", incarnation, ClientSecurity::default());
         let snapshot = MetadataDelta::from_snapshot(MetadataImage::default(), broker.image.clone());
         manager.apply_metadata(&snapshot, &broker.image);
         manager.wait_for_disk_work().await;

@@ -12,7 +12,6 @@ use std::time::Duration;
 use bytes::{Buf, Bytes, BytesMut};
 use klamm_io::net::{ReadHalf, Resolution, WriteHalf};
 use klamm_io::{BoxFuture, Io, Part, Stream, TaskKind, time};
-use klamm_protocol::messages::api_versions_request::ApiVersionsRequest;
 use klamm_protocol::messages::api_versions_response::ApiVersionsResponse;
 use klamm_protocol::{ApiKey, Request};
 use klamm_types::ErrorCode;
@@ -21,7 +20,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use crate::authenticator::{AuthenticationChannel, Authenticator};
 use crate::framing::{decode, encode};
 use crate::read_buffer::{self, READ_BYTES_MAX};
-use crate::{ClientError, CloseTime, ConnectionConfig, connector, other_protocol, restrictions};
+use crate::{ClientError, CloseTime, ConnectionConfig, connector, other_protocol, peer_check, restrictions};
 
 /// A handle to a connection. Clones share the connection, which closes when the last clone is dropped.
 #[derive(Clone, Debug)]
@@ -98,19 +97,27 @@ impl Connection {
         })?;
         let opening = Box::pin(async {
             let stream = connector::connect(io, host, &endpoint, &addresses, &config).await?;
+            let peer = stream.peer_addr().ok().filter(|peer| addresses.contains(peer));
             let mut shared = Shared::start(io, host, endpoint.clone(), config, stream);
             (shared.versions, shared.features) = shared.negotiate().await?;
             let connection = Self(Arc::new(shared));
             if let Some(expected) = &connection.0.config.expected_cluster_id {
                 Box::pin(expected.check(&connection)).await?;
             }
+            let version_max = connection
+                .versions()
+                .get(&(ApiKey::ApiVersions as i16))
+                .map_or(0, |(_, max)| *max);
+            if let Some(peer) = peer
+                && connection.0.config.peer_check.needs_address_watch(host, version_max)
+            {
+                let moved = Box::pin(peer_check::wait_until_moved(io.clone(), host.to_owned(), peer));
+                close_on(io, &connection, moved, peer_check::address_changed(&endpoint));
+            }
             Ok::<Self, ClientError>(connection)
         });
         let Some(lookup) = pending else { return opening.await };
-        let error = ClientError::Disconnected {
-            endpoint: endpoint.clone(),
-            reason: "the host's address has changed".to_owned(),
-        };
+        let error = peer_check::address_changed(&endpoint);
         abandon_on(io, Box::pin(lookup.wait_until_outdated()), error, opening).await
     }
 
@@ -217,6 +224,12 @@ async fn abandon_on(
         () = &mut event => return Err(error),
         opened = opening => opened?,
     };
+    close_on(io, &connection, event, error);
+    Ok(connection)
+}
+
+/// Closes a connection with `error` as soon as `event` occurs.
+fn close_on(io: &Io, connection: &Connection, event: impl Future<Output = ()> + Send + 'static, error: ClientError) {
     // The guard also passes on the close notification if this task consumes it.
     let guard = CloseOnDrop(connection.0.state.clone());
     io.tasks.spawn(TaskKind::Client, async move {
@@ -227,7 +240,6 @@ async fn abandon_on(
         }
         drop(guard);
     });
-    Ok(connection)
 }
 
 impl Shared {
@@ -265,20 +277,15 @@ impl Shared {
         }
     }
 
-    /// Sends ApiVersions in the highest version that this client knows. If the server does not support that version, the
-    /// request is retried in the version that the server reports (KIP-511).
+    /// Sends ApiVersions. If the server does not support the request's version, the request is retried in the version that
+    /// the server reports (KIP-511).
     async fn negotiate(&self) -> Result<(Versions, Features), ClientError> {
-        let request = ApiVersionsRequest {
-            client_software_name: "klamm".to_owned(),
-            client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
-            ..ApiVersionsRequest::default()
-        };
-        let mut version = API_VERSIONS_INITIAL_VERSION;
+        let (request, mut version) = self.config.peer_check.first_request();
         let response = loop {
             let response: ApiVersionsResponse = self.call(&request, version, self.config.request_timeout).await?;
             let code = ErrorCode(response.error_code);
             if code != ErrorCode::UNSUPPORTED_VERSION || version == 0 {
-                ClientError::check(response.error_code, None)?;
+                peer_check::check_response(&self.endpoint, code)?;
                 break response;
             }
             let supported = response
@@ -559,8 +566,6 @@ impl FrameReader {
     }
 }
 
-/// The ApiVersions version that a connection tries first. 4.x brokers support it.
-const API_VERSIONS_INITIAL_VERSION: i16 = 4;
 pub(crate) const CLOSED_AT_FIRST_REQUEST: &str = "closed by the peer at the first request; if this persists, check \
     whether the listener requires SASL, which this client's security protocol does not use";
 const NO_CREDENTIALS: &str =

@@ -6,7 +6,7 @@ use std::time::Duration;
 use klamm_io::ThreadHandle;
 use klamm_io::metrics::Counter;
 
-use crate::{ClientSecurity, CloseTime, ClusterIdPin};
+use crate::{ClientSecurity, CloseTime, ClusterIdPin, PeerCheck};
 
 /// The configuration of one connection.
 #[derive(Clone, Debug)]
@@ -27,6 +27,7 @@ pub struct ConnectionConfig {
     pub is_read_only: bool,
     /// The cluster ID that a node must report before the connection is used.
     pub expected_cluster_id: Option<ClusterIdPin>,
+    pub peer_check: PeerCheck,
     /// The counters to update, which several connections may share.
     pub counters: Option<Arc<ConnectionCounters>>,
     /// The thread that serves the connection, or `None` for the one that opens it. Set it for a connection that the network
@@ -57,6 +58,7 @@ impl Default for ConnectionConfig {
             negotiates_sasl_version: false,
             is_read_only: false,
             expected_cluster_id: None,
+            peer_check: PeerCheck::None,
             counters: None,
             thread: None,
             close_time: None,

@@ -102,6 +102,11 @@ impl ClientError {
         matches!(self, Self::Handshake { .. } | Self::Authentication { .. })
     }
 
+    /// Returns whether a broker rejected the connection because it was meant for another broker.
+    pub fn is_wrong_broker(&self) -> bool {
+        matches!(self, Self::Disconnected { reason, .. } if reason == crate::peer_check::WRONG_BROKER)
+    }
+
     /// Returns whether the same request may succeed later, possibly after a metadata refresh.
     pub fn is_retriable(&self) -> bool {
         match self {

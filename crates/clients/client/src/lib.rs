@@ -37,6 +37,7 @@ mod other_protocol;
 mod outage;
 mod partition_client;
 mod partitioner;
+mod peer_check;
 mod producer;
 mod reachability_probe;
 mod read_buffer;
@@ -84,6 +85,7 @@ pub use offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, ListedOffset, ListedOffs
 pub use outage::OutageCallback;
 pub use partition_client::PartitionClient;
 pub use partitioner::{Partitioner, murmur2, partition_for_key};
+pub use peer_check::PeerCheck;
 pub use producer::{Delivery, Producer, ProducerConfig, ProducerRecord, RecordMetadata};
 pub use reachability_probe::ReachabilityProbe;
 pub use retry::Retry;

@@ -7,6 +7,7 @@ mod large_responses;
 mod mock;
 mod old_source;
 mod other_protocols;
+mod peer_checks;
 mod share_consumer;
 mod simulated_broker;
 mod unread;

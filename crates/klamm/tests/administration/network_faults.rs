@@ -55,6 +55,45 @@ fn a_marker_for_a_fenced_broker_is_resent_to_the_new_leader() {
 }
 
 #[test]
+fn a_marker_reaches_its_broker_after_a_stale_dns_record() {
+    with_properties("transaction.state.log.num.partitions=1", |cluster| async move {
+        let key = CoordinatorKey::TransactionalId("id");
+        let coordinator = client(&cluster, 1).coordinator(key).await.unwrap().id as usize;
+        let leader = next(coordinator);
+        create_topic(&cluster, leader).await;
+        let producer = Producer::new(client(&cluster, coordinator), transactional_config("id"));
+        producer.init_transactions().await.unwrap();
+        write(&cluster, &producer).await;
+        let name = format!("n{leader}");
+        cluster.net.register_name(&name, cluster.host(next(leader)).ip);
+        producer.commit().await.unwrap();
+        time::sleep(Duration::from_secs(2)).await;
+        cluster.net.register_name(&name, cluster.host(leader).ip);
+        time::sleep(Duration::from_secs(3)).await;
+        let described = cluster.output("transactions describe --transactional-id id").await;
+        assert!(described.contains("CompleteCommit"), "{described}");
+    });
+}
+
+#[test]
+fn a_broker_reaches_the_quorum_leader_after_a_stale_dns_record() {
+    with_properties("", |mut cluster| async move {
+        cluster.start(&[4]).await;
+        let quorum = Admin::new(client(&cluster, 1)).describe_quorum().await.unwrap();
+        let leader = quorum.unwrap().partition.leader_id as usize;
+        let name = format!("n{leader}");
+        cluster.net.register_name(&name, cluster.host(next(leader)).ip);
+        cluster.net.reset(cluster.host(4).ip, cluster.host(leader).ip);
+        time::sleep(Duration::from_secs(1)).await;
+        cluster.net.register_name(&name, cluster.host(leader).ip);
+        cluster.create_topic("t", &leader.to_string()).await;
+        time::sleep(Duration::from_secs(15)).await;
+        let published = cluster.node(4).metadata().load();
+        assert!(published.image.topics.get_by_name("t").is_some());
+    });
+}
+
+#[test]
 fn slow_name_lookups_do_not_delay_a_controller_failover() {
     let [fast, slow] = [0, 5].map(|delay| {
         let outage = &Cell::new(Duration::ZERO);

@@ -41,6 +41,73 @@ fn corrupt_segments_are_repaired_from_other_replicas() {
 }
 
 #[test]
+fn a_corrupt_active_segment_is_repaired_although_no_client_reads_it() {
+    with_cluster(|cluster| async move {
+        cluster.create_topic("t", "1:2:3").await;
+        produce(&cluster).await;
+        let active = Path::new("/log/t-0/00000000000000000000.log");
+        let intact = cluster.read(1, active);
+        for (id, position) in [(1, 9_000), (2, intact.len() as u64 - 1)] {
+            cluster.corrupt(id, active, position);
+        }
+        time::sleep(Duration::from_secs(90)).await;
+        for id in 1..=3 {
+            assert!(cluster.read(id, active) == intact, "node {id}");
+        }
+        produce(&cluster).await;
+        let counts = cluster.output("get-offsets --topic t").await;
+        assert_eq!(counts, format!("t:0:{}\n", 2 * RECORDS));
+        cluster.output("status --safe-to-stop 3").await;
+    });
+}
+
+#[test]
+fn a_stop_does_not_rely_on_replicas_with_corrupt_active_segments() {
+    with_cluster(|cluster| async move {
+        cluster.create_topic("t", "1:2").await;
+        produce(&cluster).await;
+        time::sleep(Duration::from_secs(30)).await;
+        cluster.output("status --safe-to-stop 1").await;
+        for (id, position) in [(1, 9_000), (2, 15_000)] {
+            cluster.corrupt(id, Path::new("/log/t-0/00000000000000000000.log"), position);
+        }
+        time::sleep(Duration::from_secs(30)).await;
+        let status = cluster.run("status --safe-to-stop 1").await;
+        assert_eq!(status.code, 2, "{}", status.out);
+        assert!(status.out.contains("Broker 2 has corrupt segments (1)"));
+    });
+}
+
+#[test]
+fn a_log_that_grows_during_a_round_does_not_delay_the_other_logs() {
+    with_cluster(|cluster| async move {
+        cluster.create_topic("quiet", "1").await;
+        cluster
+            .output("verifiable-producer --topic quiet --max-messages 1")
+            .await;
+        cluster
+            .output("topics --create --topic t --replica-assignment 1 --config internal.segment.bytes=10000")
+            .await;
+        produce(&cluster).await;
+        // The first round starts while the log is small.
+        time::sleep(Duration::from_secs(12)).await;
+        for second in 0..30 {
+            if second == 10 {
+                cluster.corrupt(1, Path::new("/log/quiet-0/00000000000000000000.log"), 62);
+            }
+            produce(&cluster).await;
+            time::sleep(Duration::from_secs(1)).await;
+        }
+        let status = cluster.run("status").await;
+        assert!(
+            status.out.contains("Broker 1 has corrupt segments (1)"),
+            "{}",
+            status.out
+        );
+    });
+}
+
+#[test]
 fn a_repair_waits_for_a_replica_that_reads_from_slow_remote_storage() {
     let tiered = "klamm.remote.storage.url=s3://bucket/prefix\nremote.log.manager.task.interval.ms=500\n\
                   rlmm.config.remote.log.metadata.topic.num.partitions=1\nlog.retention.check.interval.ms=1000";

@@ -10,6 +10,8 @@ use super::{files, lose_tail, output, read_files, restart, start};
 use crate::simulated_node::run_tool;
 use crate::tiered_storage::simulated_cluster::{Cluster, Records, sleep_seconds};
 
+const DISCARDS: &str = "klamm_log_committed_discards_total";
+
 /// Returns broker 3 with the only copy of the offsets 20 to 39, after the others have elected a leader.
 async fn return_late(simulation: &Simulation, extra: &str) -> (Cluster, Records) {
     let (mut cluster, records) = elect_without_broker_3(simulation, extra).await;
@@ -56,6 +58,7 @@ fn a_late_replica_sets_aside_the_committed_records_that_its_leader_lacks() {
     sim::run(1, |simulation| async move {
         let (mut cluster, records) = return_late(&simulation, "").await;
         assert!(has_caught_up(&cluster, 3));
+        assert_eq!(cluster.metric(3, DISCARDS), 0);
         cluster.kill(3).await;
         cluster.hosts[3].power_off();
         cluster.hosts[3].power_on();
@@ -92,6 +95,7 @@ fn a_replica_discards_what_it_cannot_set_aside_and_rejoins() {
     for (bytes_max, fault, expected) in [
         (2000, None, 20..30),
         (1, None, 0..0),
+        (0, None, 0..0),
         (100_000, Some(FaultKind::NoSpace), 0..0),
     ] {
         sim::run(1, |simulation| async move {
@@ -106,6 +110,7 @@ fn a_replica_discards_what_it_cannot_set_aside_and_rejoins() {
             sleep_seconds(3).await;
             expect_healthy(&cluster).await;
             assert_eq!(set_aside_offsets(&cluster, ".committed.log"), Vec::from_iter(expected));
+            assert_eq!(cluster.metric(3, DISCARDS), 1);
         });
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use klamm_client::{ClientError, Connection, ConnectionConfig};
+use klamm_client::{ClientError, Connection, ConnectionConfig, PeerCheck};
 use klamm_io::{Io, LogRateLimiter, TaskHandle, TaskKind, Tasks, time};
 use klamm_raft::message::{Failure, Request, Response};
 use klamm_raft::{CorrelationId, Endpoint, Event, Peer};
@@ -96,6 +96,7 @@ impl Peers {
                 request_timeout: timeout,
                 dead_peer_timeout: config.dead_peer_timeout,
                 security: config.security.clone(),
+                peer_check: PeerCheck::Address,
                 counters: Some(channel_counters(&io.metrics)),
                 ..ConnectionConfig::default()
             },

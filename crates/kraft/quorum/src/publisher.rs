@@ -45,6 +45,7 @@ pub struct MetadataPublisher {
     published: watch::Sender<Offset>,
     subscribers: Vec<mpsc::Sender<MetadataUpdate>>,
     change_log: Option<ChangeLog>,
+    cluster_id: Option<Arc<str>>,
 }
 
 /// The newest image of this node's metadata. Clones share it.
@@ -52,6 +53,7 @@ pub struct MetadataPublisher {
 pub struct MetadataCache {
     current: Arc<ArcSwap<CurrentImage>>,
     published: watch::Receiver<Offset>,
+    cluster_id: Option<Arc<str>>,
 }
 
 /// The newest image, with a shallow copy for each thread that has loaded it. The copies have separate reference counts, so
@@ -90,7 +92,13 @@ impl MetadataCache {
         Self {
             current: Arc::new(ArcSwap::new(CurrentImage::new(Arc::new(published)))),
             published: watch::Sender::new(last_offset).subscribe(),
+            cluster_id: None,
         }
+    }
+
+    /// Returns the ID of the cluster that the metadata describes, if the publisher knows it.
+    pub fn cluster_id(&self) -> Option<&Arc<str>> {
+        self.cluster_id.as_ref()
     }
 
     /// Returns the latest image. Compare images by offset, because their address differs between threads.
@@ -139,6 +147,15 @@ impl MetadataPublisher {
             published: watch::Sender::new(Offset::UNKNOWN),
             subscribers: Vec::new(),
             change_log: None,
+            cluster_id: None,
+        }
+    }
+
+    /// Creates a publisher whose caches know the cluster's ID.
+    pub fn for_cluster(cluster_id: &str) -> Self {
+        Self {
+            cluster_id: Some(cluster_id.into()),
+            ..Self::new()
         }
     }
 
@@ -151,6 +168,7 @@ impl MetadataPublisher {
         MetadataCache {
             current: self.current.clone(),
             published: self.published.subscribe(),
+            cluster_id: self.cluster_id.clone(),
         }
     }
 

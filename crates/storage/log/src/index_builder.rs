@@ -3,11 +3,13 @@
 use klamm_records::BatchHeader;
 use klamm_types::{Offset, Timestamp};
 
+use crate::batch_reader::HeaderReader;
 use crate::error::Result;
 use crate::file_name::FileState;
 use crate::index_file;
 use crate::offset_index::OffsetPosition;
 use crate::partition_dir::PartitionDir;
+use crate::segment::Segment;
 use crate::time_index::TimestampOffset;
 
 /// Builds the entries of both indexes from the batches of a segment.
@@ -35,6 +37,17 @@ impl IndexBuilder {
             offsets: Vec::new(),
             times: Vec::new(),
         }
+    }
+
+    /// Builds the entries from all batch headers of a segment.
+    pub(crate) fn scan(segment: &Segment, dir: &PartitionDir) -> Result<Self> {
+        let mut builder = segment.index_builder();
+        let file = segment.file(dir)?;
+        let mut headers = HeaderReader::new(file.as_ref(), 0, segment.size());
+        while let Some((position, header)) = headers.next().map_err(|e| segment.read_error(dir, e))? {
+            builder.add(position, &header);
+        }
+        Ok(builder)
     }
 
     pub(crate) fn add(&mut self, position: u32, batch: &BatchHeader) {

@@ -414,7 +414,9 @@ impl Segment {
         };
         let is_times_sane = match (indexes.times.get(dir, 0)?, indexes.times.last()) {
             // A timestamp of 0 in the last entry may be zeroed space, for which retention would delete the segment.
-            (_, Some(last)) if last.timestamp.0 == 0 => false,
+            (_, Some(last)) if last.timestamp.0 == 0 => {
+                indexes.times.entries() == 1 && IndexBuilder::scan(self, dir)?.max == last
+            }
             (Some(first), Some(last)) => last.timestamp >= first.timestamp && last.offset >= self.base_offset,
             // An empty time index is valid only if no record has a timestamp. This also holds for the active segment,
             // because a clean shutdown adds an entry and any other shutdown is followed by recovery.
@@ -440,13 +442,7 @@ impl Segment {
     /// below the recovery point are never synced again. A power failure could otherwise leave a zeroed time index,
     /// which would make retention consider the segment expired.
     fn rebuild_indexes(&self, dir: &PartitionDir) -> Result<(u64, u64)> {
-        let mut builder = IndexBuilder::new(self.base_offset, self.index_interval_bytes);
-        let file = self.file(dir)?;
-        let mut headers = HeaderReader::new(file.as_ref(), 0, self.size);
-        while let Some((position, header)) = headers.next().map_err(|e| self.read_error(dir, e))? {
-            builder.add(position, &header);
-        }
-        let lens = builder.write(dir)?;
+        let lens = IndexBuilder::scan(self, dir)?.write(dir)?;
         // A request thread gets here if its search continues into a segment whose indexes are missing or corrupt.
         DiskThreads::allow_inline_sync(|| self.sync_index_files(dir))?;
         Ok(lens)

@@ -16,10 +16,10 @@ use klamm_log::LogStartReason::DeleteRecords;
 use klamm_log::TruncationReason::{CheckpointedStart, LeaderEnd};
 use klamm_log::{
     AppendOrigin, DirKind, DirName, FetchIsolation, LeaderAppend, LogConfig, LogError, OpenState, PartitionLog,
-    RecoveryEvent,
+    RecoveryEvent, TailPart,
 };
 use klamm_records::control::EndTransactionMarker;
-use klamm_records::{BatchBuilder, BatchSpec, Batches};
+use klamm_records::{BatchBuilder, BatchSpec, Batches, DecompressionLimits};
 use klamm_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp, Uuid};
 
 #[test]
@@ -105,6 +105,54 @@ fn retention_does_not_trust_a_zeroed_time_index() {
     index.write_all_at(&[0; 120], 0).unwrap();
     fixture.reopen(state);
     assert_eq!(fixture.log.delete_old_segments().unwrap(), 0);
+}
+
+#[test]
+fn a_time_index_of_zeros_is_trusted_only_if_the_batches_confirm_it() {
+    for (second_timestamp, is_intact) in [(Timestamp(0), true), (NOW, false)] {
+        let mut fixture = Fixture::new(LogConfig {
+            segment_bytes: 200,
+            segment_ms: i64::MAX,
+            retention_ms: 60_000,
+            ..config()
+        });
+        for timestamp in [Timestamp(0), second_timestamp, NOW] {
+            let mut builder = BatchBuilder::new(BatchSpec::default());
+            builder.push(timestamp, None, Some(b"a value"));
+            fixture.append(&mut builder.build()).unwrap();
+        }
+        fixture.log.flush().unwrap();
+        let path = Path::new(DIR).join("00000000000000000000.timeindex");
+        let index = fixture.disk.open(&path, OpenMode::ReadWrite).unwrap();
+        index.set_len(0).and_then(|()| index.set_len(12)).unwrap();
+        fixture.reopen(after_crash(fixture.log.recovery_point()));
+        let changes = fixture.disk.changes();
+        find_by_time(&fixture.log, Some(Timestamp(0))).unwrap();
+        assert_eq!(fixture.disk.changes() == changes, is_intact);
+        assert_eq!(fixture.log.delete_old_segments().unwrap(), usize::from(is_intact));
+    }
+}
+
+#[test]
+fn a_copied_tail_has_no_record_before_its_first_offset() {
+    let mut fixture = Fixture::new(config());
+    fixture.fill(3);
+    for first in 0..6 {
+        let part = TailPart::first_from(&fixture.log, Offset(first)).unwrap().unwrap();
+        let path = PathBuf::from(format!("/logs/{first}.log"));
+        part.copy_to(&fixture.disk, &path).unwrap();
+        let bytes = fixture.disk.read(&path).unwrap();
+        assert_eq!(bytes.len() as u64, part.size_bytes());
+        let mut offsets = Vec::new();
+        for batch in Batches::new(&bytes).map(Result::unwrap) {
+            batch.verify_crc().unwrap();
+            let mut records = batch.records(&DecompressionLimits::default()).unwrap();
+            while let Some(record) = records.next_record().unwrap() {
+                offsets.push(record.offset.0);
+            }
+        }
+        assert_eq!(offsets, Vec::from_iter(first..6));
+    }
 }
 
 #[test]

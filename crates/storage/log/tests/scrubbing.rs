@@ -1,4 +1,4 @@
-//! Tests that silent data corruption in sealed segments is detected, hidden from readers, and repaired from another
+//! Tests that silent data corruption in segments is detected, hidden from readers, and repaired from another
 //! replica.
 
 use crate::simulated;
@@ -9,7 +9,7 @@ use crate::simulated::{AppendFrom, new_log};
 use klamm_builders::batches;
 use klamm_io::sim::{SimClock, SimDisk, SimRandom};
 use klamm_io::{Disk, OpenMode, Random};
-use klamm_log::{FetchIsolation, LogConfig, OpenState, PartitionLog, Repair, Scrub, ScrubStep};
+use klamm_log::{FetchIsolation, LogConfig, OpenState, PartitionLog, Repair, Scrub, ScrubStep, TruncationReason};
 use klamm_records::{BatchBuilder, BatchSpec, Compression};
 use klamm_types::{Offset, Timestamp};
 
@@ -204,6 +204,37 @@ fn injected_corruption_is_detected_and_repaired() {
             path.display()
         );
     }
+}
+
+#[test]
+fn the_scrub_of_the_active_segment_covers_its_written_batches_and_ends_with_a_truncation_or_a_roll() {
+    let mut replica = Replica::new();
+    let base_offset = replica.log.segments().active_base_offset();
+    let path = Path::new(DIR).join(format!("{:020}.log", base_offset.0));
+    let append = |log: &mut PartitionLog| log.append_from_client(&mut batch(0, NOW.0)).unwrap();
+    let written_bytes = replica.log.segments().size_bytes() - replica.log.segments().sealed_bytes();
+    let mut earlier = Scrub::start_active(&replica.log).unwrap();
+    let appended_at = replica.log.log_end_offset();
+    append(&mut replica.log);
+    replica.disk.flip_bits(&path, written_bytes + 65, 1).unwrap();
+    assert_eq!(earlier.advance(1 << 20).unwrap(), ScrubStep::Intact);
+    assert!(earlier.is_current(&replica.log));
+
+    let mut later = Scrub::start_active(&replica.log).unwrap();
+    let step = later.advance(1 << 20).unwrap();
+    assert!(
+        matches!(&step, ScrubStep::CorruptBatch(found) if u64::from(found.position) == written_bytes),
+        "{step:?}"
+    );
+    let reason = TruncationReason::LeaderEnd(appended_at);
+    replica.log.truncate_to(appended_at, reason).unwrap();
+    append(&mut replica.log);
+    assert!(!later.is_current(&replica.log));
+
+    let last = Scrub::start_active(&replica.log).unwrap();
+    replica.log.roll().unwrap();
+    assert!(!last.is_current(&replica.log));
+    assert!(Scrub::start_active(&replica.log).is_none());
 }
 
 #[test]

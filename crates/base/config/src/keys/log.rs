@@ -76,7 +76,7 @@ keys! {
     /// Number of replicas on a broker above which an empty partition gets its directory and its per-partition metrics
     /// only with its first record. A value below 32 also lowers the size above which share sessions skip idle partitions.
     KLAMM_LAZY_PARTITION_THRESHOLD: i32 = low("klamm.lazy.partition.threshold", "10000").at_least(0).internal();
-    /// Time within which the scrubber rereads all sealed segments to detect silent data corruption.
+    /// Time within which the scrubber rereads all segments to detect silent data corruption.
     KLAMM_SCRUB_INTERVAL_MS: i64 = medium("klamm.scrub.interval.ms", "604800000").at_least(1).internal();
     /// Space in each log directory for the records that a replica sets aside because its leader lacks them. With 0, they are
     /// discarded as in Kafka.

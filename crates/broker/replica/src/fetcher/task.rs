@@ -388,6 +388,7 @@ impl Fetcher {
             client_id: format!("broker-{}-fetcher-{}", self.context.node_id, self.id.number),
             request_timeout: self.context.config().duration(keys::REPLICA_SOCKET_TIMEOUT_MS),
             security: self.fetchers.cluster.client_security(),
+            peer_check: self.fetchers.cluster.peer_check(leader),
             dead_peer_timeout: self.context.config().dead_peer_timeout(keys::REPLICA_SOCKET_TIMEOUT_MS),
             ..ConnectionConfig::default()
         };

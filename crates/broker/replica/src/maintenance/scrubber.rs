@@ -1,4 +1,4 @@
-//! The scrubber detects silent data corruption by reading every sealed segment within `klamm.scrub.interval.ms`, since
+//! The scrubber detects silent data corruption by reading every segment within `klamm.scrub.interval.ms`, since
 //! data may otherwise go unread for months. Corrupt data is withheld from readers and repaired from another replica
 //! ([`super::repair`]).
 //!
@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use klamm_config::keys;
-use klamm_io::{Blocking, TaskKind, Tasks, time};
+use klamm_io::{Blocking, Monotonic, TaskKind, Tasks, time};
 use klamm_log::{Corruption, FileRegion, LogError, Scrub, ScrubStep};
 use klamm_types::Offset;
 
@@ -23,7 +23,7 @@ use crate::metadata::log_settings::mirror_state;
 use crate::metadata::topic_table::TopicTable;
 use crate::partition::{Partition, PartitionError, Work};
 
-/// Verifies sealed segments in the background, and schedules the repair of corrupt ones.
+/// Verifies segments in the background, and schedules the repair of corrupt ones.
 #[derive(Debug)]
 pub(crate) struct Scrubber {
     context: Arc<BrokerContext>,
@@ -87,15 +87,18 @@ impl Scrubber {
             // Start at a random partition. Otherwise a node that restarts often would never scrub the last partitions.
             let first = self.context.io.random.below(partitions.len().max(1) as u64);
             partitions.rotate_left(first as usize);
-            let rate = ReadRate {
-                bytes: partitions.iter().map(|partition| sealed_bytes(partition)).sum(),
-                interval: self.scrub_interval(),
+            let interval = self.scrub_interval();
+            let mut rate = ReadRate {
+                partitions: &partitions,
+                measured: None,
+                interval,
             };
-            for partition in partitions {
-                self.scrub_partition(&partition, &rate).await;
+            for partition in &partitions {
+                self.scrub_partition(partition, &mut rate).await;
             }
+            drop(partitions);
             // The next round covers new segments and those that could not be repaired.
-            self.repair_for(rate.interval.min(ROUND_DELAY)).await;
+            self.repair_for(interval.min(ROUND_DELAY)).await;
         }
     }
 
@@ -127,15 +130,30 @@ impl Scrubber {
         self.context.config().duration(keys::KLAMM_SCRUB_INTERVAL_MS)
     }
 
-    async fn scrub_partition(self: &Arc<Self>, partition: &Arc<Partition>, rate: &ReadRate) {
+    async fn scrub_partition(self: &Arc<Self>, partition: &Arc<Partition>, rate: &mut ReadRate<'_>) {
+        // Leave later segments to the next round, because the log may grow faster than it is scrubbed.
+        let end = partition.log_end_offset().unwrap_or(Offset::ZERO);
         let mut from = Offset::ZERO;
         // Skip a hung disk, which would delay the other disks.
-        while !partition.is_disk_hung()
-            && let Some(scrub) = self.start_scrub(partition, from).await
-        {
+        while from < end && !partition.is_disk_hung() {
+            let Some(scrub) = self.start_scrub(partition, from).await else {
+                if let Some(active) = self.start_active_scrub(partition).await {
+                    self.scrub(partition, active, rate).await;
+                }
+                return;
+            };
             from = scrub.end();
             self.scrub(partition, scrub, rate).await;
         }
+    }
+
+    async fn start_active_scrub(&self, partition: &Arc<Partition>) -> Option<Scrub> {
+        if size_bytes(partition) == sealed_bytes(partition) {
+            return None;
+        }
+        let partition = partition.clone();
+        let start = move |blocking| partition.read_log(blocking, Scrub::start_active).flatten();
+        self.context.io.disk_threads.run_blocking(start).await
     }
 
     /// Starts to check the first sealed segment from `offset` on.
@@ -148,14 +166,15 @@ impl Scrubber {
         self.context.io.disk_threads.run_blocking(start).await
     }
 
-    async fn scrub(self: &Arc<Self>, partition: &Arc<Partition>, mut scrub: Scrub, rate: &ReadRate) {
+    async fn scrub(self: &Arc<Self>, partition: &Arc<Partition>, mut scrub: Scrub, rate: &mut ReadRate<'_>) {
+        let clock = &self.context.io.clock;
         let mut left = scrub.size_bytes();
         while let Some((next, checked)) = self.check_chunk(partition, scrub).await {
             scrub = next;
             left = left.saturating_sub(checked);
-            self.repair_for(rate.delay(checked)).await;
+            self.repair_for(rate.delay(checked, clock.monotonic())).await;
         }
-        self.repair_for(rate.delay(left)).await;
+        self.repair_for(rate.delay(left, clock.monotonic())).await;
     }
 
     /// Checks the next chunk of a segment. Returns `None` when the check is finished.
@@ -283,24 +302,37 @@ fn sealed_bytes(partition: &Partition) -> u64 {
     partition.inspect(|log| log.segments().sealed_bytes()).unwrap_or(0)
 }
 
+fn size_bytes(partition: &Partition) -> u64 {
+    partition.inspect(|log| log.segments().size_bytes()).unwrap_or(0)
+}
+
 /// The read rate of a scrub round.
-struct ReadRate {
-    /// The total bytes to read.
-    bytes: u64,
+struct ReadRate<'a> {
+    partitions: &'a [Arc<Partition>],
+    /// The total size of the partitions, and when it was measured. A rate that ignored their growth could extend the round
+    /// without limit.
+    measured: Option<(u64, Monotonic)>,
     interval: Duration,
 }
 
-impl ReadRate {
+impl ReadRate<'_> {
     /// Returns the delay after checking `checked` bytes. A round takes half the interval, so that all data is read
     /// within one interval regardless of when it was written.
-    fn delay(&self, checked: u64) -> Duration {
-        let share = checked as f64 / self.bytes.max(checked).max(1) as f64;
+    fn delay(&mut self, checked: u64, now: Monotonic) -> Duration {
+        let recent = self
+            .measured
+            .filter(|(_, at)| now.since(*at) < self.interval / MEASUREMENTS_PER_INTERVAL);
+        let measure = || (self.partitions.iter().map(|partition| size_bytes(partition)).sum(), now);
+        let (bytes, at) = recent.unwrap_or_else(measure);
+        self.measured = Some((bytes, at));
+        let share = checked as f64 / bytes.max(checked).max(1) as f64;
         self.interval.mul_f64(share / 2.0)
     }
 }
 
 /// The number of bytes verified in one step. The limit keeps the scrubber from monopolizing a disk thread.
 const CHUNK_BYTES: u64 = 1 << 20;
+const MEASUREMENTS_PER_INTERVAL: u32 = 100;
 const ROUND_DELAY: Duration = Duration::from_secs(60);
 /// The backoff for a segment that could not be repaired from any replica.
 const RETRY_BACKOFF: Duration = Duration::from_secs(60);

@@ -4,7 +4,7 @@
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::{ArcSwap, Guard};
-use klamm_client::{ClientSecurity, Connection, ConnectionConfig};
+use klamm_client::{ClientSecurity, Connection, ConnectionConfig, PeerCheck};
 use klamm_config::keys;
 use klamm_io::watch;
 use klamm_metadata::{ClusterImage, MetadataDelta};
@@ -37,8 +37,12 @@ impl ClusterView {
     }
 
     /// Sets the incarnation ID that this process registers with, and the security settings of the inter-broker listener.
-    pub(crate) fn set_identity(&self, incarnation: Uuid, security: ClientSecurity) {
-        let is_first = self.identity.set(Identity { incarnation, security });
+    pub(crate) fn set_identity(&self, cluster_id: &str, incarnation: Uuid, security: ClientSecurity) {
+        let is_first = self.identity.set(Identity {
+            cluster_id: cluster_id.into(),
+            incarnation,
+            security,
+        });
         assert!(is_first.is_ok(), "the replica fetchers were already started");
     }
 
@@ -93,6 +97,7 @@ impl ClusterView {
         let config = ConnectionConfig {
             client_id: format!("broker-{}-{purpose}", self.context.node_id),
             security: self.client_security(),
+            peer_check: self.peer_check(broker),
             dead_peer_timeout: self.context.config().dead_peer_timeout(keys::REPLICA_SOCKET_TIMEOUT_MS),
             ..ConnectionConfig::default()
         };
@@ -116,6 +121,11 @@ impl ClusterView {
             .unwrap_or_default()
     }
 
+    /// Returns the check that a connection reaches `broker`.
+    pub(crate) fn peer_check(&self, broker: NodeId) -> PeerCheck {
+        PeerCheck::for_broker(self.identity.get().map(|identity| &identity.cluster_id), broker)
+    }
+
     /// Returns the broker epoch of this incarnation, or `None` if it is not registered yet.
     pub(crate) fn own_epoch(&self) -> Option<BrokerEpoch> {
         let incarnation = self.identity.get()?.incarnation;
@@ -135,6 +145,7 @@ impl ClusterView {
 /// The identity of this broker process towards other brokers.
 #[derive(Debug)]
 struct Identity {
+    cluster_id: Arc<str>,
     incarnation: Uuid,
     security: ClientSecurity,
 }

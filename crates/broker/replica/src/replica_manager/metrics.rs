@@ -126,6 +126,8 @@ fn collect_directories(directories: &LogDirectories, moves: &DirectoryMoves, sam
             labels.clone(),
             hang_seconds.try_into().unwrap_or(i64::MAX),
         ));
+        let slow_ms = directory.disk_guard().health().slow_ms();
+        samples.push(Sample::counter(&SLOW_TIME, labels.clone(), slow_ms));
         let backlog = directory.disk_guard().backlog();
         samples.push(Sample::count(&BACKLOG_WAITING, labels.clone(), backlog.waiting_count()));
         for (metric, bytes) in [(&BACKLOG, backlog.bytes()), (&BACKLOG_MAX, backlog.bytes_max())] {
@@ -165,6 +167,8 @@ fn collect_removals(manager: &ReplicaManager, samples: &mut Vec<Sample>) {
             bytes,
         ));
     }
+    let discards = manager.fetchers.set_aside.committed_discards_count();
+    samples.push(Sample::counter(&COMMITTED_DISCARDS, Vec::new(), discards));
     let incomplete = manager.maintenance.scrubber.missing_segments.describe();
     samples.push(Sample::count(&MISSING_SEGMENTS, Vec::new(), incomplete.len()));
     let strays = manager.stray_usage();
@@ -281,6 +285,8 @@ metrics! {
     BUSY_PARTITIONS "klamm_replica_busy_partitions" None,
         "Partitions whose logs are being opened, renamed or located on disk";
     HANG "klamm_log_directory_hang_seconds" None, "Seconds for which a write to the log directory has been overdue";
+    SLOW_TIME "klamm_log_directory_slow_ms_total" None,
+        "Milliseconds for which a write to the log directory had already taken longer than 100 ms";
     BLOCKED_PARTITIONS "klamm_replica_blocked_partitions" None,
         "Partitions with a write that waits for a stalled disk";
     QUEUED_WRITES "klamm_replica_queued_writes" None, "Writes that wait for an earlier write or for a writer thread";
@@ -306,10 +312,12 @@ metrics! {
     STRAYS "klamm_log_stray_directories" None, "Partition directories that belong to no replica of this broker";
     STRAY_BYTES "klamm_log_stray_bytes" None, "Size of the stray directories in bytes";
     SET_ASIDE_BYTES "klamm_log_set_aside_bytes" None, "Size of the records that were set aside because their leader lacks them";
+    COMMITTED_DISCARDS "klamm_log_committed_discards_total" None,
+        "Truncations that discarded committed records because they could not be set aside";
     MISSING_SEGMENTS "klamm_log_replicas_with_missing_segments" None, "Replicas with offsets that none of their segment files has";
     DAMAGED "klamm_log_damaged_segments" None, "Segments with a corrupt batch that have not been repaired yet";
     REPAIRED "klamm_log_repaired_segments_total" None, "Corrupt segments that were repaired from another replica";
-    SCRUBBED "klamm_log_scrubbed_bytes_total" None, "Bytes of sealed segments that the scrubber has verified";
+    SCRUBBED "klamm_log_scrubbed_bytes_total" None, "Bytes of segments that the scrubber has verified";
     WRITTEN_BACK "klamm_log_writeback_bytes_total" None, "Bytes that were written to disk in the background before a flush";
     BACKLOG "klamm_log_writeback_backlog_bytes" None, "Appended bytes that wait to be written to the log directory's disk";
     BACKLOG_MAX "klamm_log_writeback_backlog_bytes_max" None,

@@ -258,8 +258,14 @@ impl ReplicaManager {
     /// `incarnation` is the ID that this broker process registers with. Nothing is fetched until the metadata contains
     /// that registration, because a leader would attribute the fetch to the previous incarnation (KIP-903). `security`
     /// holds the settings of the inter-broker listener.
-    pub fn start_fetching(&self, threads: &Arc<NetworkThreads>, incarnation: Uuid, security: ClientSecurity) {
-        self.cluster.set_identity(incarnation, security);
+    pub fn start_fetching(
+        &self,
+        threads: &Arc<NetworkThreads>,
+        cluster_id: &str,
+        incarnation: Uuid,
+        security: ClientSecurity,
+    ) {
+        self.cluster.set_identity(cluster_id, incarnation, security);
         self.fetchers.start(threads);
     }
 

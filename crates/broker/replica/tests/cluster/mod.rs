@@ -63,7 +63,7 @@ impl Cluster {
         let incarnation = Uuid::from_u64_pair(5, self.registrations as u64);
         let io = host.io();
         let threads = Arc::new(io.network_threads("test", 1, io.tasks.child("fetchers")).unwrap());
-        manager.start_fetching(&threads, incarnation, ClientSecurity::default());
+        manager.start_fetching(&threads, "cluster", incarnation, ClientSecurity::default());
         manager.start_housekeeping(&io.tasks, &config);
         let snapshot = MetadataDelta::from_snapshot(MetadataImage::default(), self.image.clone());
         manager.apply_metadata(&snapshot, &self.image);

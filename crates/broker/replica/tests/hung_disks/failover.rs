@@ -125,8 +125,13 @@ fn a_replica_is_suspended_only_if_half_of_its_isr_is_on_healthy_brokers() {
                 directories: Some(vec![directory_id(1), directory_id(7), directory_id(8)]),
                 ..Default::default()
             };
-            let mut failover = failover(&broker, healthy_peers).into_inner();
-            let actions = failover.plan(broker.change(&hung[..1], &change).image());
+            let (actions, errors) = count_logged_errors(|| {
+                let mut failover = failover(&broker, healthy_peers).into_inner();
+                let delta = broker.change(&hung[..1], &change);
+                failover.plan(delta.image());
+                failover.plan(delta.image())
+            });
+            assert_eq!(errors, expected, "only a failover is announced, and only once");
             assert_eq!(actions.suspensions.len(), expected, "{healthy_peers:?} {in_sync}");
             assert!(!actions.result.needs_fencing);
         }
@@ -196,6 +201,18 @@ fn a_new_partition_that_cannot_be_opened_during_a_hang_is_reported() {
         appending.join().unwrap();
     };
     klamm_io::block_on(test).unwrap();
+}
+
+fn count_logged_errors<T>(run: impl FnOnce() -> T) -> (T, usize) {
+    let count = Arc::new(AtomicUsize::new(0));
+    let counter = count.clone();
+    let writer = move || {
+        counter.fetch_add(1, Ordering::Relaxed);
+        io::sink()
+    };
+    let subscriber = tracing_subscriber::fmt().with_max_level(tracing::Level::ERROR);
+    let result = tracing::subscriber::with_default(subscriber.with_writer(writer).finish(), run);
+    (result, count.load(Ordering::Relaxed))
 }
 
 fn failover(broker: &ThreadedBroker, healthy_peers: &[i32]) -> Mutex<DiskFailover> {

@@ -12,8 +12,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use klamm_client::{
-    ConnectionConfig, Endpoint, HealthReport, LoadQuery, LoadReport, ReachabilityProbe, StorageReport, StrayData,
-    VoterProbe,
+    ConnectionConfig, Endpoint, HealthReport, LoadQuery, LoadReport, PeerCheck, ReachabilityProbe, StorageReport,
+    StrayData, VoterProbe,
 };
 use klamm_config::keys;
 use klamm_metadata::MetadataVersion;
@@ -113,6 +113,7 @@ fn requested_probe(session: &Session<'_>, request: &DescribeLogDirsRequest) -> O
         endpoint: Endpoint::new(&address.host, address.port),
         config: ConnectionConfig {
             client_id: "klamm-self-healing".to_owned(),
+            peer_check: PeerCheck::for_broker(Some(&session.broker.cluster_id.as_str().into()), id),
             security: session.broker.security.client(listener),
             ..ConnectionConfig::default()
         },

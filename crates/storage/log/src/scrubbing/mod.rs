@@ -1,4 +1,4 @@
-//! Detection and repair of silent data corruption. Sealed segments are scrubbed periodically, and data that a fetch
+//! Detection and repair of silent data corruption. All segments are scrubbed periodically, and data that a fetch
 //! reads from disk is verified. Corrupt data is never served, and its segment is rebuilt from another replica.
 //!
 //! A batch's checksum does not cover its offset or leader epoch, so these are checked against the neighboring batches.

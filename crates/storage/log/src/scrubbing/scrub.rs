@@ -1,4 +1,4 @@
-//! Verifies one sealed segment without holding the log lock.
+//! Verifies one segment without holding the log lock. Of the active segment, only the batches that are already written are read.
 
 use std::sync::Arc;
 
@@ -12,10 +12,10 @@ use crate::offset_index::OffsetPosition;
 use crate::partition_dir::PartitionDir;
 use crate::partition_log::{PartitionLog, first_snapshot};
 use crate::producer_snapshot;
-use crate::segment::Segment;
+use crate::segment::{Segment, SegmentOptions};
 use crate::time_index::TimestampOffset;
 
-/// The progress of verifying (scrubbing) one sealed segment.
+/// The progress of verifying (scrubbing) one segment.
 #[derive(Debug)]
 pub struct Scrub {
     dir: PartitionDir,
@@ -27,6 +27,8 @@ pub struct Scrub {
     are_indexes_intact: bool,
     /// Whether the producer snapshot at the base offset must exist, because the earlier records are only remote.
     requires_snapshot: bool,
+    /// For the active segment, the number of truncations at the start. Its indexes still change, so they are not verified.
+    active_truncations: Option<u64>,
 }
 
 /// The result of one scrub step.
@@ -89,8 +91,26 @@ impl Scrub {
         let sealed = log.segments().sealed();
         let index = sealed.partition_point(|segment| segment.base_offset() < from);
         let segment = sealed.get(index)?.clone();
-        let end = log.segments().sealed_end_offset(index);
+        Some(Self::new(log, segment, log.segments().sealed_end_offset(index)))
+    }
+
+    /// Starts scrubbing the batches that the active segment has now. Returns `None` if it has none.
+    pub fn start_active(log: &PartitionLog) -> Option<Self> {
+        let base_offset = log.segments().active_base_offset();
+        let (_, active) = log
+            .segments()
+            .find(base_offset)
+            .filter(|(_, active)| active.size() > 0)?;
+        let options = SegmentOptions::new(log.config(), 0, active.modified());
+        let written = Segment::open(base_offset, active.listed_files(), options).ok()?;
         Some(Self {
+            active_truncations: Some(log.segments().truncations()),
+            ..Self::new(log, Arc::new(written), log.log_end_offset())
+        })
+    }
+
+    fn new(log: &PartitionLog, segment: Arc<Segment>, end: Offset) -> Self {
+        Self {
             dir: log.dir.clone(),
             position: 0,
             checker: SequenceChecker::new(segment.base_offset(), end),
@@ -99,12 +119,18 @@ impl Scrub {
             offsets: IndexCursor::START,
             times: IndexCursor::START,
             are_indexes_intact: true,
-        })
+            active_truncations: None,
+        }
     }
 
     /// Returns whether the scrubbed segment is still part of the log. If compaction replaced it, the scrub may have
-    /// read the replacement's files.
+    /// read the replacement's files. The scrub of an active segment ends with a truncation, a roll or a move.
     pub fn is_current(&self, log: &PartitionLog) -> bool {
+        if let Some(truncations) = self.active_truncations {
+            return log.segments().truncations() == truncations
+                && log.segments().active_base_offset() == self.base_offset()
+                && log.dir.path() == self.dir.path();
+        }
         let current = log
             .segments()
             .find(self.base_offset())
@@ -116,7 +142,7 @@ impl Scrub {
         self.segment.base_offset()
     }
 
-    /// Returns the base offset of the next segment.
+    /// Returns the offset after the scrubbed batches, which for a sealed segment is the base offset of the next one.
     pub fn end(&self) -> Offset {
         self.checker.end
     }
@@ -137,6 +163,7 @@ impl Scrub {
         while checked < bytes_max {
             let (position, batch) = match batches.next() {
                 Ok(Some(next)) => next,
+                Ok(None) if self.active_truncations.is_some() => return Ok(ScrubStep::Intact),
                 Ok(None) => return self.finish(),
                 Err(ReadError::Corrupt { position, reason }) => return Ok(self.corrupt_batch(position, reason)),
                 Err(error @ ReadError::Disk(_)) => return Err(segment.read_error(&self.dir, error)),
@@ -147,7 +174,7 @@ impl Scrub {
             }
             let last = batch.last_offset();
             let max = batch.max_timestamp();
-            if self.are_indexes_intact {
+            if self.are_indexes_intact && self.active_truncations.is_none() {
                 self.are_indexes_intact = unreadable_as_corrupt(self.check_index_entries(position, first, last, max))?;
             }
             checked += batch.size_bytes() as u64;

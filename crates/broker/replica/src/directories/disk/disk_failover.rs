@@ -43,6 +43,8 @@ struct Disk {
     directory: Arc<Directory>,
     /// Whether the metadata may have replicas under the alias.
     has_aliases: bool,
+    /// Whether the current suspension was logged, which happens once a replica can leave its ISR.
+    is_announced: bool,
     scan: Option<Scan>,
 }
 
@@ -54,6 +56,19 @@ struct Scan {
     is_hung: bool,
     pending: Vec<Arc<Partition>>,
     leads_unopened: bool,
+}
+
+impl Disk {
+    fn announce_failover(&mut self) {
+        if !std::mem::replace(&mut self.is_announced, true) {
+            let path = self.directory.log_dir().path().display();
+            let hung_for = self.directory.disk_guard().health().hung_for();
+            tracing::error!(
+                ?hung_for,
+                "the disk of {path} hangs: requesting that other replicas take over; check the disk"
+            );
+        }
+    }
 }
 
 impl Scan {
@@ -76,6 +91,7 @@ impl DiskFailover {
         let disks = directories.iter().map(|directory| Disk {
             directory: directory.clone(),
             has_aliases: false,
+            is_announced: false,
             scan: None,
         });
         Self {
@@ -97,13 +113,8 @@ impl DiskFailover {
             let guard = disk.directory.disk_guard();
             let path = disk.directory.log_dir().path().display();
             let is_suspended = *state != DiskState::InService;
-            if is_suspended && !guard.is_suspended() {
-                let hung_for = guard.health().hung_for();
-                tracing::error!(
-                    ?hung_for,
-                    "the disk of {path} hangs: other replicas take over; check the disk"
-                );
-            } else if !is_suspended && guard.is_suspended() {
+            disk.is_announced &= is_suspended;
+            if !is_suspended && guard.is_suspended() {
                 tracing::warn!("the disk of {path} responds again: its replicas can rejoin their ISRs");
             }
             guard.set_suspended(is_suspended);
@@ -130,10 +141,14 @@ impl DiskFailover {
                 _ => (self.table.all(), is_hung && self.leads_unopened_partition(image)),
             };
             actions.checked_count += pending.len();
+            let planned_count = actions.suspensions.len();
             pending.retain(|partition| {
                 partition.disk().directory_id() == disk.directory.id()
                     && self.plan_replica(partition, *state, is_hung, image, &mut actions)
             });
+            if actions.suspensions.len() > planned_count {
+                disk.announce_failover();
+            }
             disk.has_aliases = is_suspended || !pending.is_empty();
             actions.result.has_offline_replicas |= disk.has_aliases;
             actions.result.leads_unopened |= leads_unopened;

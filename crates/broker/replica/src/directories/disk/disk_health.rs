@@ -7,7 +7,7 @@
 //! A sync can take many seconds on a healthy disk. It counts as a job only once the disk has completed no sync for
 //! [`SYNC_CHECKS_MAX`] checks.
 
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use klamm_io::sharding::Striped;
@@ -26,6 +26,8 @@ pub(crate) struct DiskHealth {
     age: AtomicU32,
     /// The age that a recently finished job had reached, in checks. A saturated disk completes its jobs, but late.
     recent_age: AtomicU32,
+    /// The number of checks that found a late job.
+    slow_checks: AtomicU64,
     running_syncs: AtomicUsize,
     /// Whether a sync has returned since the watchdog's last check.
     has_synced: AtomicBool,
@@ -64,6 +66,11 @@ impl DiskHealth {
         let is_saturated = self.recent_age.load(Ordering::Relaxed) >= STALL_CHECKS;
         let overdue_checks = (self.age.load(Ordering::Relaxed) + 1).saturating_sub(STALL_CHECKS);
         (CHECK_INTERVAL * overdue_checks).saturating_sub(SATURATED_DISK_GRACE * u32::from(is_saturated))
+    }
+
+    /// Returns the total time for which jobs have been late. Unlike a gauge, it shows the delays between two scrapes.
+    pub(crate) fn slow_ms(&self) -> u64 {
+        self.slow_checks.load(Ordering::Relaxed) * CHECK_INTERVAL.as_millis() as u64
     }
 
     fn peak_age(&self) -> u32 {
@@ -163,6 +170,7 @@ impl DiskHealth {
             while self.has_jobs_in(closed) || simulates_hang() {
                 let was_hung = self.is_hung();
                 age += 1;
+                self.slow_checks.fetch_add(1, Ordering::Relaxed);
                 self.age.store(age, Ordering::Relaxed);
                 if !was_hung && self.is_hung() {
                     on_hang();
@@ -259,6 +267,22 @@ mod tests {
         ];
         for (periods, expected) in cases {
             assert_eq!(health_after(periods), expected, "{periods:?}");
+        }
+    }
+
+    #[test]
+    fn only_late_jobs_count_as_slow_time() {
+        for (job_ms, expected) in [(50, 0..=0), (500, 3000..=5000)] {
+            sim::run(1, |_| async {
+                let health = DiskHealth::default();
+                let mut watchdog = std::pin::pin!(health.run_watchdog(|| {}, || false));
+                for (ms, is_job) in [(job_ms, true), (1030, false)].repeat(10) {
+                    let _job = is_job.then(|| health.start_job());
+                    let elapsed = time::timeout(Duration::from_millis(ms), watchdog.as_mut()).await;
+                    assert!(elapsed.is_err());
+                }
+                assert!(expected.contains(&health.slow_ms()), "{}", health.slow_ms());
+            });
         }
     }
 

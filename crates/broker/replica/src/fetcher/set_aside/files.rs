@@ -48,7 +48,7 @@ impl SetAsideFiles {
             .sum()
     }
 
-    pub(super) fn bytes_max(&self) -> u64 {
+    fn bytes_max(&self) -> u64 {
         self.context
             .config()
             .get(keys::KLAMM_SET_ASIDE_MAX_BYTES)

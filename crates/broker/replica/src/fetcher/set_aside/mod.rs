@@ -9,6 +9,7 @@ mod files;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use klamm_config::keys;
@@ -34,6 +35,7 @@ pub(crate) struct SetAsideRecords {
     metadata: Arc<MetadataState>,
     table: Arc<TopicTable>,
     pub(crate) files: SetAsideFiles,
+    committed_discards: AtomicU64,
 }
 
 impl SetAsideRecords {
@@ -49,7 +51,13 @@ impl SetAsideRecords {
             metadata: metadata.clone(),
             table: table.clone(),
             files: SetAsideFiles::new(context),
+            committed_discards: AtomicU64::default(),
         })
+    }
+
+    /// Returns the number of truncations whose committed records were not all set aside.
+    pub(crate) fn committed_discards_count(&self) -> u64 {
+        self.committed_discards.load(Ordering::Relaxed)
     }
 
     pub(crate) fn start(self: &Arc<Self>, scheduler: &Scheduler) {
@@ -79,10 +87,15 @@ impl SetAsideRecords {
         let Fate::SetAside(kind) = fate::decide(tail) else {
             return;
         };
-        while from < status.log_end_offset && self.files.bytes_max() > 0 {
+        while from < status.log_end_offset {
             match self.copy_segment(blocking, partition, from, kind) {
                 Ok(end) => from = end,
-                Err(reason) => return warn_of_discard(partition, kind, from, &reason),
+                Err(reason) => {
+                    let is_committed = from < status.high_watermark;
+                    self.committed_discards
+                        .fetch_add(is_committed.into(), Ordering::Relaxed);
+                    return warn_of_discard(partition, kind, from, &reason);
+                }
             }
         }
     }
@@ -113,7 +126,7 @@ impl SetAsideRecords {
         if !partition.has_space_for(part.size_bytes() as usize) {
             return Err("the disk is full".to_owned());
         }
-        let first = part.offsets.start.max(from);
+        let first = part.offsets.start;
         let last = part.offsets.end - 1;
         let epoch = partition.inspect(|log| log.epochs().epoch_for_offset(last)).flatten();
         let version = format!("{last}-{}", epoch.map_or(0, |epoch| epoch.0));
