@@ -244,6 +244,45 @@ fn an_import_does_not_skip_backdated_records_that_reuse_offsets() {
 }
 
 #[test]
+fn an_import_does_not_skip_other_records_with_the_position_of_the_fingerprint() {
+    sim::run(3, |simulation| async move {
+        let mut cluster = Cluster::start(&simulation, 1, "").await;
+        cluster.create("t", &[1], &[("retention.ms", "-1")]).await;
+        produce_at(&cluster, &[10, 20, 30]).await;
+        commit(&cluster, "g", 3).await;
+        let mut backup = export(&cluster).await;
+        cluster.admin.delete_group("g").await.unwrap();
+        lose_partition(&mut cluster).await;
+        produce_at(&cluster, &[10, 20, 30]).await;
+        commit(&cluster, "other", 3).await;
+        // A rollback to an offline backup also reuses the leader epoch.
+        backup["fingerprints"][0]["leader_epoch"] = export(&cluster).await["fingerprints"][0]["leader_epoch"].take();
+        write(&cluster, &backup);
+        check(&cluster, "import /backup", 1, "cannot verify that t-0").await;
+
+        // The file of an earlier release has no checksums.
+        backup["fingerprints"][0].as_object_mut().unwrap().remove("checksum");
+        write(&cluster, &backup);
+        check(&cluster, "import /backup", 0, "set the offsets of group g").await;
+    });
+}
+
+#[test]
+fn a_group_resumes_at_the_start_if_the_fingerprint_was_deleted() {
+    sim::run(3, |simulation| async move {
+        let cluster = Cluster::start(&simulation, 1, "").await;
+        cluster.create("t", &[1], &[("retention.ms", "-1")]).await;
+        produce_at(&cluster, &[30, 10, 20, 5]).await;
+        commit(&cluster, "g", 4).await;
+        write(&cluster, &export(&cluster).await);
+        cluster.admin.delete_group("g").await.unwrap();
+        cluster.delete_records("t", 2).await;
+        check(&cluster, "import /backup", 0, "1 lowered to the start of the partition").await;
+        assert_eq!(export(&cluster).await["offsets"][0]["partitions"]["0"], 2);
+    });
+}
+
+#[test]
 fn an_import_does_not_skip_the_records_of_another_restored_lineage() {
     for is_former_restored in [true, false] {
         sim::run(5, |simulation| async move {
@@ -357,7 +396,7 @@ fn a_coordinator_that_may_have_been_replaced_does_not_omit_its_groups() {
     });
 }
 
-async fn lose_partition(cluster: &mut Cluster) {
+pub(super) async fn lose_partition(cluster: &mut Cluster) {
     cluster.stop(1).await;
     let disk = cluster.hosts[1].io().disk.clone();
     let data = Path::new("/data");
@@ -374,7 +413,8 @@ async fn lose_partition(cluster: &mut Cluster) {
 async fn produce_at(cluster: &Cluster, timestamps: &[i64]) {
     let producer = Producer::new(cluster.client.clone(), ProducerConfig::default());
     for &timestamp in timestamps {
-        let record = keyless_record("t", None, None);
+        let value = cluster.client.io().random.uuid().to_string();
+        let record = keyless_record("t", None, Some(value.into_bytes()));
         producer.send(record, timestamp).await.unwrap().await.unwrap();
     }
 }

@@ -11,7 +11,7 @@ use klamm_client::{ClientError, EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, ListedOffs
 use klamm_types::{ErrorCode, TopicPartition};
 
 use super::file::Backup;
-use super::fingerprints::Fingerprint;
+use super::fingerprints::{Checksums, Fingerprint, read_checksums};
 use super::import::Importer;
 use super::inventory::{Origin, list_offsets, list_offsets_at, unfinished_restore};
 use super::topics::PartitionCounts;
@@ -27,6 +27,8 @@ pub(super) struct OffsetTranslator<'a> {
     fingerprints: BTreeMap<TopicPartition, &'a Fingerprint>,
     /// The record that each partition now has at the timestamp of its fingerprint.
     at_fingerprints: ListedOffsets,
+    /// The checksums of those records, where they have the position of a fingerprint with a checksum.
+    checksums: Checksums,
 }
 
 /// The offset to commit, and a description of that position if the exported offset does not apply.
@@ -60,13 +62,20 @@ impl<'a> OffsetTranslator<'a> {
         let mut fingerprints = BTreeMap::new();
         let mut queries = Vec::new();
         for fingerprint in &backup.fingerprints {
-            let partition = TopicPartition::new(&fingerprint.topic, fingerprint.partition);
+            let partition = fingerprint.topic_partition();
             if wanted.contains(&partition) && !importer.options.assumes_same_records {
                 queries.push((partition.clone(), fingerprint.timestamp.max(0)));
                 fingerprints.insert(partition, fingerprint);
             }
         }
         let admin = &importer.admin;
+        let at_fingerprints = list_offsets_at(admin, &queries).await?;
+        let mut comparable = Vec::new();
+        for (partition, fingerprint) in &fingerprints {
+            let is_found =
+                find_listed(&at_fingerprints, partition).is_ok_and(|found| fingerprint.has_position_of(&found));
+            comparable.extend((is_found && fingerprint.checksum.is_some()).then_some(*fingerprint));
+        }
         Ok(Self {
             importer,
             planned,
@@ -79,7 +88,8 @@ impl<'a> OffsetTranslator<'a> {
             },
             backup,
             fingerprints,
-            at_fingerprints: list_offsets_at(admin, &queries).await?,
+            at_fingerprints,
+            checksums: read_checksums(admin, comparable).await,
         })
     }
 
@@ -109,6 +119,8 @@ impl<'a> OffsetTranslator<'a> {
                     match self.verified_end(partition, &topic.origin, log.start)? {
                         Some(end) if end < limit => (end, VERIFIED_END),
                         Some(_) => (limit, position),
+                        // A fingerprint verifies no record after its own, so a deleted one could not have allowed more.
+                        None if self.is_fingerprint_deleted(partition, log.start) => (log.start, START),
                         None => return Ok(None),
                     }
                 }
@@ -141,17 +153,41 @@ impl<'a> OffsetTranslator<'a> {
                 .uploaded_end
                 .filter(|end| *end > start && !source.has_other_lineages);
             if (start..end).contains(&fingerprint.offset) {
-                let is_same = fingerprint.has_position_of(&find_listed(&self.at_fingerprints, partition)?);
+                let is_same = self.find_record(partition, fingerprint)?.is_some();
                 return Ok(is_same.then_some(uploaded_end.unwrap_or(0).max(fingerprint.offset + 1)));
             }
             // Within one log, a later record has at least the epoch of an earlier one.
             let is_replaced = fingerprint.offset >= end && (0..source.last_epoch).contains(&fingerprint.leader_epoch);
             return Ok(uploaded_end.filter(|_| !is_replaced));
         }
+        let found = self.find_record(partition, fingerprint)?;
+        let same = found.filter(|found| found.leader_epoch == fingerprint.leader_epoch);
+        Ok(same.map(|found| found.offset.saturating_add(1)))
+    }
+
+    /// Returns the partition's record that has the position and the checksum of the fingerprint, in any leader epoch.
+    fn find_record(
+        &self,
+        partition: &TopicPartition,
+        fingerprint: &Fingerprint,
+    ) -> Result<Option<ListedOffset>, String> {
         let found = find_listed(&self.at_fingerprints, partition)?;
-        let is_same =
-            found.offset >= 0 && fingerprint.has_position_of(&found) && fingerprint.leader_epoch == found.leader_epoch;
-        Ok(is_same.then_some(found.offset.saturating_add(1)))
+        if found.offset < 0 || !fingerprint.has_position_of(&found) {
+            return Ok(None);
+        }
+        match self.checksums.get(partition) {
+            _ if fingerprint.checksum.is_none() => Ok(Some(found)),
+            Some(Ok(checksum)) => Ok((*checksum == fingerprint.checksum).then_some(found)),
+            Some(Err(error)) => Err(format!("cannot read a record of {partition}: {error}")),
+            None => Err(format!(
+                "cannot read a record of {partition}, because an earlier fetch timed out"
+            )),
+        }
+    }
+
+    fn is_fingerprint_deleted(&self, partition: &TopicPartition, start: i64) -> bool {
+        let fingerprint = self.fingerprints.get(partition);
+        fingerprint.is_some_and(|fingerprint| fingerprint.offset < start)
     }
 
     fn log_offsets(&self, partition: &TopicPartition) -> Result<LogOffsets, String> {
