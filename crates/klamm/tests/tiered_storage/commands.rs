@@ -74,7 +74,7 @@ fn a_development_node_is_tiered_verified_lost_and_restored() {
         let (_, local_starts) = run(&tool("get-offsets --time -4"));
         (local_starts.contains("t:0:100") && local_starts.contains("u:0:100")).then_some(())
     });
-    check(&remote("verify --deep"), true, "No records are missing.");
+    check(&remote("verify --deep"), true, "No uploaded records are missing.");
     assert!(!check(&tool("export"), true, "remote.storage.enable").contains("__remote_log_metadata"));
     check(
         &remote("gc --min-age-hours 0 --execute"),
@@ -87,6 +87,7 @@ fn a_development_node_is_tiered_verified_lost_and_restored() {
         "The bucket has no topic that the cluster does not have.",
     );
     check_metadata_dump(&data);
+    check_file_of_another_cluster(&server);
 
     node.kill();
     std::fs::remove_dir_all(&data).unwrap();
@@ -127,6 +128,15 @@ fn check_metadata_dump(data: &Path) {
         files.collect::<Vec<_>>().join(",")
     );
     check(&dump, true, "state=COPY_SEGMENT_FINISHED");
+}
+
+fn check_file_of_another_cluster(server: &str) {
+    let other = tempfile::tempdir().unwrap();
+    let file = other.path().join("server.properties");
+    let setting = format!("klamm.remote.storage.url=file://{}", other.path().display());
+    std::fs::write(&file, setting).unwrap();
+    let verify = format!("remote verify {} --bootstrap-server {server}", file.display());
+    check(&verify, false, "The brokers use file://").assert_lacks("is missing");
 }
 
 fn check_wrong_source(remote: &impl Fn(&str) -> String) {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use klamm_remote::tools::{self, Orphan, OrphanFilter, Verdict};
+use klamm_remote::tools::{self, Orphan, OrphanFilter, Verdict, Verification};
 use klamm_types::Uuid;
 
 use super::{Connection, Session, format_size, plural};
@@ -15,6 +15,9 @@ pub struct VerifyOptions {
     /// Also download every segment and verify the checksums of its batches
     #[arg(long)]
     deep: bool,
+    /// Accept that the bucket has segments of another cluster that no restore has copied into this one
+    #[arg(long)]
+    ignore_unrestored: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -41,9 +44,52 @@ pub struct GcOptions {
 }
 
 pub(super) async fn verify(session: &Session, options: &VerifyOptions) -> anyhow::Result<()> {
-    let found = tools::verify(&session.client, &session.storage, options.deep)
+    let bucket = session.storage.settings().describe();
+    if let Some(url) = session.other_cluster_url().await.context(UNKNOWN)? {
+        if options.connection.url.is_none() {
+            bail!(
+                "The brokers use {url}, not {bucket}. Pass this cluster's properties file, or name a copy of its bucket with \
+                 --url."
+            );
+        }
+        session.print(&format!(
+            "The brokers use {url}, so this result applies only to {bucket}."
+        ));
+    }
+    let mut found = tools::verify(&session.client, &session.storage, options.deep)
         .await
         .context(UNKNOWN)?;
+    print_findings(session, &found);
+    let segments = plural(found.segments, "segment");
+    session.print(&format!(
+        "Checked {segments} ({}) in {bucket}.",
+        format_size(found.bytes)
+    ));
+    let mut scope = "";
+    if options.ignore_unrestored && !found.unrestored_segments.is_empty() {
+        found.unrestored_segments.clear();
+        scope = " of this cluster's topics";
+    }
+    match found.verdict() {
+        Verdict::Complete => session.print(&format!("No uploaded records{scope} are missing.")),
+        Verdict::Incomplete => bail!(
+            "Found {}. Consumers cannot read the listed offsets.",
+            plural(found.problem_count(), "problem")
+        ),
+        Verdict::Unknown if found.unknowns.is_empty() => bail!(
+            "{UNKNOWN}, because the bucket has unrestored segments of {}. Copy them with klamm remote restore. If this \
+             cluster does not need them, add --ignore-unrestored.",
+            plural(found.unrestored_segments.len(), "topic")
+        ),
+        Verdict::Unknown => bail!(
+            "{UNKNOWN} in the {} listed above.",
+            plural(found.unknowns.len(), "partition")
+        ),
+    }
+    Ok(())
+}
+
+fn print_findings(session: &Session, found: &Verification) {
     for problem in found.problems.iter().chain(&found.discarded) {
         session.print(&problem.to_string());
     }
@@ -54,9 +100,15 @@ pub(super) async fn verify(session: &Session, options: &VerifyOptions) -> anyhow
         session.print(&format!("{partition}: {cause}"));
     }
     for (id, name) in &found.unknown_topics {
-        session.print(&format!(
-            "The bucket has segments of the topic {name} with ID {id} that this cluster does not know."
-        ));
+        session.print(&match found.unrestored_segments.get(id) {
+            Some(count) => format!(
+                "The bucket has {} of the topic {name} with ID {id} that no restore has copied into this cluster.",
+                plural(*count, "segment")
+            ),
+            None => {
+                format!("The bucket has segments of the topic {name} with ID {id} that this cluster does not know.")
+            }
+        });
     }
     if !found.orphans.is_empty() {
         session.print(&format!(
@@ -64,24 +116,11 @@ pub(super) async fn verify(session: &Session, options: &VerifyOptions) -> anyhow
             summarize(&found.orphans)
         ));
     }
-    let segments = plural(found.segments, "segment");
-    let size = format_size(found.bytes);
-    session.print(&format!(
-        "Checked {segments} ({size}) in {}.",
-        session.storage.settings().describe()
-    ));
-    match found.verdict() {
-        Verdict::Complete => session.print("No records are missing."),
-        Verdict::Incomplete => bail!(
-            "Found {}. Consumers cannot read the listed offsets.",
-            plural(found.problem_count(), "problem")
-        ),
-        Verdict::Unknown => bail!(
-            "{UNKNOWN} in the {} listed above.",
-            plural(found.unknowns.len(), "partition")
-        ),
+    if found.has_restored_topics {
+        session.print(
+            "A restored topic can lack records or partitions that were never uploaded, which the bucket cannot show.",
+        );
     }
-    Ok(())
 }
 
 pub(super) async fn collect(session: &Session, options: &GcOptions) -> anyhow::Result<()> {

@@ -115,6 +115,27 @@ impl Session {
         })
     }
 
+    /// Returns the brokers' bucket if it is known to differ from this session's.
+    async fn other_cluster_url(&self) -> anyhow::Result<Option<String>> {
+        let Some(url) = klamm_remote::tools::cluster_url(&self.client).await? else {
+            return Ok(None);
+        };
+        let own = self.storage.settings().describe();
+        let disk = &self.client.io().disk;
+        let is_other = match url.strip_prefix("file://").zip(own.strip_prefix("file://")) {
+            // A machine without the brokers' path may have mounted their directory elsewhere.
+            Some((used, given)) => {
+                let used = disk.canonical(Path::new(used));
+                let given = disk.canonical(Path::new(given))?;
+                used.is_ok_and(|used| used != given)
+            }
+            None => StorageSettings::new(&self.config, Some(&url))
+                .ok()
+                .is_none_or(|used| used.describe() != own),
+        };
+        Ok(is_other.then_some(url))
+    }
+
     /// Prints a line. Control characters are replaced, because a terminal would interpret them in the keys of a bucket.
     fn print(&self, line: &str) {
         (self.output)(&line.replace(char::is_control, " "));

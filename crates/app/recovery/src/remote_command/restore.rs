@@ -1,6 +1,6 @@
 //! `klamm remote restore`: starts the restores of all selected topics, and then finishes them. One failure does not stop the others.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::{Context, bail};
@@ -9,7 +9,7 @@ use klamm_remote::tools::{self, LineageChoice, RestoreOptions, RestoreStatus, Re
 use klamm_remote::{SegmentStorage, StorageSettings};
 use klamm_types::PartitionId;
 
-use super::restore_report::{print_plan, print_result};
+use super::restore_report::{print_partition_count, print_plan, print_result};
 use super::restore_selection::{Job, Selection};
 use super::{Connection, Session, open_bucket, plural, read_config};
 
@@ -33,8 +33,8 @@ pub struct RestoreCommand {
     #[arg(long)]
     skip_corrupt: bool,
     /// The former number of partitions, if the last ones had uploaded nothing
-    #[arg(long, value_name = "COUNT", default_value_t = 1, hide_default_value = true)]
-    partitions: i32,
+    #[arg(long, value_name = "COUNT")]
+    partitions: Option<i32>,
     /// The replication factor [default: the cluster's default]
     #[arg(long, value_name = "COUNT")]
     replication_factor: Option<i16>,
@@ -57,7 +57,7 @@ impl RestoreCommand {
         }
         RestoreOptions {
             topic: job.target.clone(),
-            partitions: self.partitions,
+            partitions: self.partitions.unwrap_or(1),
             replication_factor: self.replication_factor.unwrap_or(-1),
             configs: self.configs.clone(),
             lineages,
@@ -70,10 +70,15 @@ pub(super) async fn run(session: &Session, command: &RestoreCommand) -> anyhow::
     let source = open_source(session, command).await?;
     let mut stored = tools::list_topics(&source).await?;
     let mut restorer = Restorer::new(&session.client, [&source, &session.storage]).await?;
+    // The copies must not go to another bucket than the brokers', such as the original's in a drill.
     if command.execute
-        && let Some(url) = restorer.cluster_url().await?
+        && let Some(url) = session.other_cluster_url().await?
     {
-        check_target(session, &url)?;
+        let target = session.storage.settings().describe();
+        bail!(
+            "The brokers use {url}, so they could not read copies in {target}. Pass this cluster's properties file or \
+             --url, and name the source with --from."
+        );
     }
     restorer.add_former_sources(&mut stored);
     if stored.is_empty() {
@@ -83,6 +88,7 @@ pub(super) async fn run(session: &Session, command: &RestoreCommand) -> anyhow::
     let jobs = command.selection.select(session, &stored, restorer.state())?;
     let mut started = Vec::new();
     let mut pending_count = 0_usize;
+    let mut rejected_count = 0_usize;
     let mut failures = Vec::new();
     let mut fail = |job: &Job<'_>, error: anyhow::Error| {
         let message = format!("Cannot restore {}: {error}", job.topic.name);
@@ -92,9 +98,10 @@ pub(super) async fn run(session: &Session, command: &RestoreCommand) -> anyhow::
     // All intents are stored before the first copy, so that other commands see every topic that is still to be restored.
     for job in &jobs {
         match start(session, &source, &mut restorer, job, command).await {
-            Ok(RestoreStatus::Unfinished { target_id }) if command.execute => started.push((job, target_id)),
-            Ok(RestoreStatus::Finished { .. }) => {}
-            Ok(_) => pending_count += 1,
+            Ok(Some(RestoreStatus::Unfinished { target_id })) if command.execute => started.push((job, target_id)),
+            Ok(Some(RestoreStatus::Finished { .. })) => {}
+            Ok(Some(_)) => pending_count += 1,
+            Ok(None) => rejected_count += 1,
             Err(error) if command.execute => fail(job, error),
             Err(error) => return Err(error),
         }
@@ -113,32 +120,13 @@ pub(super) async fn run(session: &Session, command: &RestoreCommand) -> anyhow::
             first.replace(char::is_control, " ")
         );
     }
-    if pending_count > 0 {
+    if rejected_count > 0 {
+        let topics = plural(rejected_count, "topic");
+        session.print(&format!(
+            "Resolve the problem that is listed for {topics}, and repeat the command."
+        ));
+    } else if pending_count > 0 {
         session.print(&format!("Add --execute to restore {}.", plural(pending_count, "topic")));
-    }
-    Ok(())
-}
-
-/// Fails if the copies would go to another bucket than the brokers' `url`, such as the original's in a drill.
-fn check_target(session: &Session, url: &str) -> anyhow::Result<()> {
-    let target = session.storage.settings().describe();
-    let disk = &session.client.io().disk;
-    let is_other = match url.strip_prefix("file://").zip(target.strip_prefix("file://")) {
-        // A machine without the brokers' path may have mounted their directory elsewhere.
-        Some((used, given)) => {
-            let used = disk.canonical(Path::new(used));
-            let given = disk.canonical(Path::new(given))?;
-            used.is_ok_and(|used| used != given)
-        }
-        None => StorageSettings::new(&session.config, Some(url))
-            .ok()
-            .is_none_or(|used| used.describe() != target),
-    };
-    if is_other {
-        bail!(
-            "The brokers use {url}, so they could not read copies in {target}. Pass this cluster's properties file or \
-             --url, and name the source with --from."
-        );
     }
     Ok(())
 }
@@ -160,14 +148,15 @@ async fn open_source(session: &Session, command: &RestoreCommand) -> anyhow::Res
     open_bucket(io, settings).await
 }
 
-/// Prints the state or the plan of a restore. With `--execute`, also stores the intent of a new one.
+/// Prints the state or the plan of a restore. With `--execute`, also stores the intent of a new one. A dry run returns `None`
+/// if the restore would be rejected.
 async fn start(
     session: &Session,
     source: &Arc<SegmentStorage>,
     restorer: &mut Restorer<'_>,
     job: &Job<'_>,
     command: &RestoreCommand,
-) -> anyhow::Result<RestoreStatus> {
+) -> anyhow::Result<Option<RestoreStatus>> {
     let topic = job.topic;
     let target = &job.target;
     let options = command.options(job);
@@ -181,7 +170,7 @@ async fn start(
                 "  the copy lacks {segments}: uploaded later, corrupt, or of another lineage"
             ));
         }
-        return Ok(status?);
+        return Ok(Some(status?));
     }
     if restorer.state().has_topic(topic.id) {
         session.print("  the cluster has this topic; deleting it deletes these segments");
@@ -190,20 +179,27 @@ async fn start(
         session.print(&format!(
             "  its restore as {target} is unfinished, and resumes with the segments that it first selected"
         ));
-        return Ok(status?);
+        return Ok(Some(status?));
     }
     let plan = topic.plan(source).await?;
     print_plan(session, topic, &plan);
-    let checked = check_name(job).and_then(|()| Ok(status.and_then(|_| plan.check(&options))?));
-    if command.execute {
-        checked?;
-        let target_id = restorer.start(topic, &plan, &options).await?;
-        return Ok(RestoreStatus::Unfinished { target_id });
+    print_partition_count(session, &plan, command.partitions);
+    let lineages = match check_name(job).and_then(|()| Ok(status.and_then(|_| plan.check(&options))?)) {
+        Ok(lineages) => lineages,
+        Err(error) if command.execute => return Err(error),
+        Err(error) => {
+            session.print(&format!("  {error}"));
+            return Ok(None);
+        }
+    };
+    for (partition, number) in lineages {
+        session.print(&format!("  partition {partition}: selected lineage {number}"));
     }
-    if let Err(error) = checked {
-        session.print(&format!("  {error}"));
+    if !command.execute {
+        return Ok(Some(RestoreStatus::NotStarted));
     }
-    Ok(RestoreStatus::NotStarted)
+    let target_id = restorer.start(topic, &plan, &options).await?;
+    Ok(Some(RestoreStatus::Unfinished { target_id }))
 }
 
 fn check_name(job: &Job<'_>) -> anyhow::Result<()> {

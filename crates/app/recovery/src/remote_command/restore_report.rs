@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use klamm_remote::tools::{RestoredPartition, StoredTopic, TopicPlan};
-use klamm_types::{Offset, Timestamp};
+use klamm_types::{Offset, PartitionId, Timestamp};
 
 use super::{Session, format_size, plural};
 
@@ -41,6 +41,26 @@ pub(super) fn print_plan(session: &Session, topic: &StoredTopic, plan: &TopicPla
     }
 }
 
+/// Prints the partitions of which the bucket has no trace. `specified` is the value of `--partitions`.
+pub(super) fn print_partition_count(session: &Session, plan: &TopicPlan, specified: Option<i32>) {
+    let last = plan.partitions.keys().next_back();
+    let count = last
+        .map_or(1, |last| last.0.saturating_add(1))
+        .max(specified.unwrap_or(1));
+    let empty = (0..count).filter(|index| !plan.partitions.contains_key(&PartitionId(*index)));
+    for partition in empty.take(EMPTY_PARTITIONS_SHOWN_MAX) {
+        session.print(&format!(
+            "  partition {partition}: no uploads, so any records that it had are not restored"
+        ));
+    }
+    if specified.is_none() {
+        session.print(&format!(
+            "  the bucket does not record the number of partitions, so the topic gets {count}. If it had more, add them with \
+             --partitions or klamm import before producers start"
+        ));
+    }
+}
+
 /// Prints where the restored records end, because the bucket does not show how many records followed.
 pub(super) fn print_result(session: &Session, topic: &str, partitions: &[RestoredPartition]) {
     session.print(&format!("Restored as {topic}:"));
@@ -72,3 +92,6 @@ fn format_time(time: Timestamp) -> Option<String> {
         .filter(|_| time.0 >= 0)
         .map(|time| time.to_string())
 }
+
+/// Limits the output for a mistyped `--partitions`, or a key with an invalid partition number.
+const EMPTY_PARTITIONS_SHOWN_MAX: usize = 10_000;

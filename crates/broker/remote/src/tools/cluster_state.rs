@@ -4,7 +4,7 @@
 //! removes one. A restore creates its topic and its intent before it writes a segment. A state that is read after a listing of the
 //! bucket therefore explains every object in that listing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use klamm_client::{Client, ClientError, Target, resource_type};
@@ -25,8 +25,6 @@ pub struct ClusterState {
     pub(super) topics: BTreeMap<Uuid, ClusterTopic>,
     /// The offset in the cluster metadata log up to which `topics` is current.
     pub(super) metadata_offset: i64,
-    /// The broker that has reported `topics`.
-    pub(super) broker_id: i32,
     /// The restores of all clusters that use the prefix, by target topic ID.
     pub(super) records: BTreeMap<Uuid, RestoreRecord>,
     pub(super) history: History,
@@ -80,7 +78,6 @@ impl ClusterState {
             self.topics.insert(topic.topic_id, described);
         }
         self.metadata_offset = view.broker().metadata_offset;
-        self.broker_id = view.broker().id;
         self.history.catch_up(client).await
     }
 
@@ -134,6 +131,32 @@ impl ClusterState {
             .find(|attempt| attempt.covers(id.partition.partition, id.id))
     }
 
+    /// Returns the finished restores that have led to the cluster's topics, including those of former clusters.
+    pub(super) fn ancestor_restores(&self) -> Vec<&Attempt> {
+        let finished = self.copies().into_iter().filter(|copy| copy.is_finished);
+        let mut pending: Vec<Uuid> = finished.map(|copy| copy.id).collect();
+        let mut visited = BTreeSet::new();
+        let mut attempts = Vec::new();
+        while let Some(target) = pending.pop() {
+            let record = self.records.get(&target).filter(|record| record.is_done);
+            if let Some(attempt) = record.and_then(|record| record.attempt.as_ref())
+                && visited.insert(target)
+            {
+                pending.push(attempt.intent.source_id);
+                attempts.push(attempt);
+            }
+        }
+        attempts
+    }
+
+    /// Returns whether the topic is a partial copy, or another cluster's copy of one of this cluster's topics, as in a drill.
+    pub(super) fn is_redundant_copy(&self, id: Uuid) -> bool {
+        self.records.get(&id).is_some_and(|record| !record.is_done)
+            || self
+                .attempt(id)
+                .is_some_and(|attempt| !self.is_foreign(attempt.intent.source_id))
+    }
+
     /// Returns whether this cluster had the topic and no longer has it.
     pub(super) fn is_removed(&self, id: Uuid) -> bool {
         !self.has_topic(id) && self.history.mentions(id)
@@ -152,6 +175,17 @@ impl fmt::Display for TopicCopy {
             None => write!(f, "restore of {}", self.name),
         }
     }
+}
+
+/// Returns a broker's `klamm.remote.storage.url`, or `None` if the settings of a plugin name its bucket.
+pub async fn cluster_url(client: &Client) -> Result<Option<String>> {
+    let view = client.current_view().await.map_err(ClientError::from)?;
+    let broker = view.broker().id.to_string();
+    let admin = view.admin();
+    let configs = admin.describe_configs(resource_type::BROKER, &broker, false).await?;
+    let key = klamm_config::keys::KLAMM_REMOTE_STORAGE_URL.name();
+    let url = configs.into_iter().find(|config| config.name == key);
+    Ok(url.and_then(|config| config.value))
 }
 
 /// Returns the overrides that the tools need, for each of the topics that still exists.

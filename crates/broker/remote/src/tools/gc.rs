@@ -231,11 +231,15 @@ impl Evidence<'_> {
             .chain(record.iter().flat_map(|record| &record.objects));
         let heartbeats = self.heartbeats.iter().filter(|_| state.is_foreign(topic));
         if let Some(recent) = objects.chain(heartbeats).find(|object| !self.is_old(object)) {
-            return Err(format!(
-                "Its cluster may still be running: {} is newer than --min-age-hours. If that cluster is gone for good, run the \
-                 command again later.",
-                recent.key
-            ));
+            let key = &recent.key;
+            return Err(if state.is_foreign(topic) {
+                format!(
+                    "Its cluster may still be running: {key} is newer than --min-age-hours. If that cluster is gone for good, \
+                     run the command again later."
+                )
+            } else {
+                format!("The object {key} is newer than --min-age-hours. Run the command again later.")
+            });
         }
         if state.is_foreign(topic) && !self.filter.is_original_destroyed {
             return Err(MAY_BE_IN_USE.to_owned());

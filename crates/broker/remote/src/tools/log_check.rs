@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use klamm_client::{Client, EARLIEST_TIMESTAMP, IsolationLevel, Target, requests};
+use klamm_client::{Client, EARLIEST_TIMESTAMP, IsolationLevel, PartitionClient, Target, fetched_bytes, requests};
 use klamm_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
+use klamm_records::Batch;
 use klamm_remote_metadata::{PartitionSegments, RemoteSegment};
 use klamm_types::{ErrorCode, LeaderEpoch, Offset, TopicIdPartition, TopicPartition, Uuid};
 
@@ -21,8 +22,8 @@ struct LeaderLog {
     leader: i32,
     leader_epoch: i32,
     isr: Vec<i32>,
-    /// The log's end offset for each epoch in which a finished segment ends.
-    epoch_ends: BTreeMap<LeaderEpoch, Offset>,
+    /// For each epoch in which a finished segment ends, the log's latest epoch that is not higher, and its end offset.
+    epoch_ends: BTreeMap<LeaderEpoch, (LeaderEpoch, Offset)>,
 }
 
 type LeaderLogs = BTreeMap<TopicPartition, LeaderLog>;
@@ -63,7 +64,7 @@ pub(super) async fn check_logs(
                 .problems
                 .push(problem(gap, "no remote segment has these offsets".to_owned()));
         }
-        if let Some(offsets) = discarded(storage, state, log, *start).await? {
+        if let Some(offsets) = discarded(client, storage, state, (name, log), *start).await? {
             let description = format!(
                 "the leader has lost these records, but the bucket has them. Copy them with klamm remote restore --topic-id {} \
                  --rename NAME",
@@ -173,13 +174,8 @@ async fn read_epoch_ends(client: &Client, state: &ClusterState, logs: &mut Leade
             {
                 let name = TopicPartition::new(&topic.topic, end.partition);
                 if let (Some(log), Some(epoch)) = (logs.get_mut(&name), pending.remove(&name)) {
-                    // A log without the epoch has none of its records.
-                    let end = if end.leader_epoch == epoch.0 {
-                        Offset(end.end_offset)
-                    } else {
-                        Offset::ZERO
-                    };
-                    log.epoch_ends.insert(epoch, end);
+                    log.epoch_ends
+                        .insert(epoch, (LeaderEpoch(end.leader_epoch), Offset(end.end_offset)));
                 }
             }
         }
@@ -219,14 +215,21 @@ fn epoch_request(logs: &LeaderLogs, epochs: &BTreeMap<TopicPartition, LeaderEpoc
 
 /// Returns the span of the uploaded records from `start` on that neither the log nor a restored copy has.
 async fn discarded(
+    client: &Client,
     storage: &Arc<SegmentStorage>,
     state: &ClusterState,
-    log: &LeaderLog,
+    (name, log): (&TopicPartition, &LeaderLog),
     start: Offset,
 ) -> Result<Option<Range<Offset>>> {
     let mut candidates = Vec::new();
     for segment in state.history.catalog.partition(log.id).iter() {
-        if let Some(&shared_end) = log.epoch_ends.get(&segment.last_epoch()) {
+        if let Some(&(epoch, end)) = log.epoch_ends.get(&segment.last_epoch()) {
+            // A log without the epoch has none of its records.
+            let shared_end = if epoch == segment.last_epoch() {
+                end
+            } else {
+                Offset::ZERO
+            };
             let offsets = shared_end.max(segment.start_offset).max(start)..segment.next_offset();
             if segment.is_finished() && !offsets.is_empty() && state.restore_of(&segment.id).is_none() {
                 candidates.push((Arc::clone(segment), offsets));
@@ -235,6 +238,9 @@ async fn discarded(
     }
     let mut lost = Vec::new();
     for (segment, offsets) in candidates {
+        if has_compacted_last_epochs(client, (name, log), &segment, start).await {
+            continue;
+        }
         if offsets.start == segment.start_offset || may_have_batches_from(storage, segment, offsets.start).await? {
             lost.push(offsets);
         }
@@ -242,6 +248,33 @@ async fn discarded(
     Ok(lost
         .into_iter()
         .reduce(|span, next| span.start.min(next.start)..span.end.max(next.end)))
+}
+
+/// Returns whether the leader lacks a segment's last epochs because compaction had removed their batches when it copied the log.
+/// It then has a gap at their offsets, whereas a leader that has lost them has other records there.
+async fn has_compacted_last_epochs(
+    client: &Client,
+    (name, log): (&TopicPartition, &LeaderLog),
+    segment: &RemoteSegment,
+    start: Offset,
+) -> bool {
+    let end = segment.next_offset();
+    let latest = log.epoch_ends.get(&segment.last_epoch());
+    let latest = latest.filter(|(_, epoch_end)| *epoch_end >= end);
+    let Some(absent) = latest.and_then(|(epoch, _)| segment.epochs.iter().find(|entry| entry.epoch > *epoch)) else {
+        return false;
+    };
+    let leader = PartitionClient {
+        brokers: client,
+        leader: log.leader,
+        topic: &name.topic,
+        topic_id: log.id.topic_id,
+        partition: name.partition.0,
+    };
+    let from = absent.start_offset.max(segment.start_offset).max(start);
+    let fetched = leader.fetch(from.0, 1, IsolationLevel::ReadUncommitted).await;
+    fetched
+        .is_ok_and(|data| matches!(Batch::parse(fetched_bytes(&data)), Ok(Some(first)) if first.base_offset() >= end))
 }
 
 /// Returns `false` if the rest of a segment is a compaction gap, within which each replica may start the next epoch elsewhere.

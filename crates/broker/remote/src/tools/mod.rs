@@ -14,7 +14,7 @@ mod restore_copy;
 mod restore_plan;
 mod verify;
 
-pub use cluster_state::{ClusterState, TopicCopy};
+pub use cluster_state::{ClusterState, TopicCopy, cluster_url};
 pub use gc::{DeletionReason, Orphan, OrphanFilter, delete_orphans, find_orphans};
 pub use lineages::StoredLineage;
 pub use provenance::{RestoredTopic, SourceLog, restored_topics, uploaded_topics};

@@ -93,18 +93,6 @@ impl<'a> Restorer<'a> {
         &self.state
     }
 
-    /// Returns a broker's `klamm.remote.storage.url`, or `None` if the settings of a plugin name its bucket.
-    pub async fn cluster_url(&self) -> Result<Option<String>> {
-        let admin = Admin::new(self.client.clone());
-        let broker = self.state.broker_id.to_string();
-        let configs = admin.describe_configs(resource_type::BROKER, &broker, false).await?;
-        let key = klamm_config::keys::KLAMM_REMOTE_STORAGE_URL.name();
-        Ok(configs
-            .into_iter()
-            .find(|config| config.name == key)
-            .and_then(|config| config.value))
-    }
-
     /// Adds the topics that the cluster's restores have read from the source bucket and that the bucket no longer has.
     pub fn add_former_sources(&self, topics: &mut Vec<StoredTopic>) {
         let url = self.source.settings().describe();

@@ -140,9 +140,13 @@ impl TopicPlan {
         selected.collect()
     }
 
-    /// Fails if a restore with `options` would be rejected.
-    pub fn check(&self, options: &RestoreOptions) -> Result<()> {
-        self.select(options).map(drop)
+    /// Returns the selected lineage of each partition that has several. Fails if a restore with `options` would be rejected.
+    pub fn check(&self, options: &RestoreOptions) -> Result<Vec<(PartitionId, usize)>> {
+        let selected = self.select(options)?.into_iter();
+        let chosen = selected.filter(|(_, planned)| planned.lineage_count > 1);
+        Ok(chosen
+            .map(|(partition, planned)| (partition, planned.lineage))
+            .collect())
     }
 }
 

@@ -14,6 +14,7 @@ use klamm_types::{Offset, TopicPartition, Uuid};
 use super::CONCURRENT_REQUESTS;
 use super::cluster_state::{ClusterState, TopicCopy};
 use super::gc::{Orphan, leftover_reason};
+use super::journal::Attempt;
 use super::log_check::check_logs;
 use crate::error::{Result, TieringError};
 use crate::storage::{BlockReader, IndexKind, SegmentObjects, SegmentStorage, StoredSegment};
@@ -36,6 +37,10 @@ pub struct Verification {
     pub orphans: Vec<Orphan>,
     /// The topics, with their names, that have uploads which the cluster does not use: it lacks their topic or their metadata.
     pub unknown_topics: BTreeMap<Uuid, String>,
+    /// The number of finished segments that no restore has copied, for each unknown topic of another cluster that has any.
+    pub unrestored_segments: BTreeMap<Uuid, usize>,
+    /// Whether the cluster has a topic that a restore has created.
+    pub has_restored_topics: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,7 +67,7 @@ impl Verification {
     pub fn verdict(&self) -> Verdict {
         if self.problem_count() > 0 {
             Verdict::Incomplete
-        } else if self.unknowns.is_empty() {
+        } else if self.unknowns.is_empty() && self.unrestored_segments.is_empty() {
             Verdict::Complete
         } else {
             Verdict::Unknown
@@ -89,6 +94,25 @@ impl Verification {
             self.unknown_topics.insert(topic_id, upload.id.topic.to_string());
             if state.has_topic(topic_id) && upload.is_finished(storage) && state.restore_of(&upload.id).is_none() {
                 self.add_unrecorded(upload, log_starts.get(&name_of(&upload.id)).copied());
+            }
+        }
+    }
+
+    /// Counts the segments of other clusters whose records this cluster lacks, as after a restore that failed or never ran.
+    fn add_unrestored(&mut self, state: &ClusterState, storage: &SegmentStorage, uploads: &[SegmentObjects]) {
+        let mut by_source: BTreeMap<Uuid, Vec<&Attempt>> = BTreeMap::new();
+        for attempt in state.ancestor_restores() {
+            by_source.entry(attempt.intent.source_id).or_default().push(attempt);
+        }
+        for upload in uploads {
+            let topic_id = upload.id.partition.topic_id;
+            let mut restores = by_source.get(&topic_id).into_iter().flatten();
+            if state.is_foreign(topic_id)
+                && upload.is_finished(storage)
+                && !state.is_redundant_copy(topic_id)
+                && !restores.any(|attempt| attempt.covers(upload.id.partition.partition, upload.id.id))
+            {
+                *self.unrestored_segments.entry(topic_id).or_default() += 1;
             }
         }
     }
@@ -155,6 +179,7 @@ pub(super) async fn verify_topics(
         .retain(|segment| is_selected(segment.id.partition.topic_id) && state.has_topic(segment.id.partition.topic_id));
     let mut verification = Verification {
         unfinished_restores: state.copies(),
+        has_restored_topics: state.copies().iter().any(|copy| copy.is_finished),
         ..Verification::default()
     };
     verification
@@ -193,6 +218,7 @@ pub(super) async fn verify_topics(
     for upload in &listed {
         verification.add_unused(&state, storage, upload, &log_starts);
     }
+    verification.add_unrestored(&state, storage, &listed);
     Ok(verification)
 }
 

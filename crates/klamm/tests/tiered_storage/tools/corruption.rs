@@ -31,7 +31,8 @@ fn a_corrupt_segment_blocks_neither_other_topics_nor_other_offsets() {
         )
         .await;
         assert_eq!(cluster.read("a").await, first);
-        succeeds(&cluster, "verify --deep", "No records are missing.").await;
+        fails(&cluster, "verify", "has 1 segment of the topic a").await;
+        succeeds(&cluster, "verify --deep --ignore-unrestored", "are missing.").await;
         fails(&cluster, &gc_line(id), "No finished restore has copied all").await;
     });
 }
