@@ -33,6 +33,9 @@ pub struct StrayData {
 }
 
 impl StorageReport {
+    /// The start of the note about a gap in a log, which is either a loss or the result of an earlier compaction.
+    pub const GAP_NOTE: &str = "has no segment with";
+
     /// Builds a request for the report and the log directories. It selects no partition, so the response stays small.
     pub fn request() -> DescribeLogDirsRequest {
         requests::tagged_query(STORAGE_REPORT_TAG, Bytes::new())
@@ -76,8 +79,7 @@ impl StorageReport {
         Self::lines_of(response, STORAGE_NOTES_TAG)
     }
 
-    /// Returns the states that make the cluster unhealthy, as clauses whose subject is the broker. Only release 0.4.0
-    /// reports any.
+    /// Returns the states that make the cluster unhealthy, as clauses whose subject is the broker.
     pub fn problems_of(response: &DescribeLogDirsResponse) -> Vec<String> {
         Self::lines_of(response, STORAGE_PROBLEMS_TAG)
     }
@@ -90,6 +92,10 @@ impl StorageReport {
 
     pub fn notes_to_tagged_field(notes: &[String]) -> (u32, Bytes) {
         (STORAGE_NOTES_TAG, notes.join("\n").into())
+    }
+
+    pub fn problems_to_tagged_field(problems: &[String]) -> (u32, Bytes) {
+        (STORAGE_PROBLEMS_TAG, problems.join("\n").into())
     }
 
     pub fn strays_in(&self, log_dir: &str) -> StrayData {

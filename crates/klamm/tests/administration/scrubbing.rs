@@ -145,6 +145,11 @@ fn a_cluster_with_an_unrepaired_segment_is_not_healthy() {
         let status = cluster.run("status").await;
         assert_eq!(status.code, 2, "{}", status.out);
         assert!(status.out.contains("Broker 1 has corrupt segments (1)"));
+
+        let offsets = r#"{"version":1,"partitions":[{"topic":"t","partition":0,"offset":150}]}"#;
+        cluster.write("/delete.json", offsets);
+        cluster.output("delete-records --offset-json-file /delete.json").await;
+        cluster.output("status").await;
     });
 }
 

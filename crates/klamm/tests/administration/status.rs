@@ -373,6 +373,16 @@ fn maintenance_decommissioning_and_cordons_are_shown() {
 }
 
 #[test]
+fn a_fenced_broker_whose_packets_are_dropped_is_not_taken_for_stopped() {
+    with_cluster(|mut cluster| async move {
+        cluster.power_off(3);
+        time::sleep(Duration::from_secs(30)).await;
+        let expected = "- Broker 3 is fenced. It does not respond at n3:9092: if it is running, check the firewall";
+        check(&cluster, "", 2, &[expected]).await;
+    });
+}
+
+#[test]
 fn stray_data_is_shown_with_its_size_and_remedy() {
     with_cluster(|mut cluster| async move {
         cluster.kill(3);
@@ -381,6 +391,9 @@ fn stray_data_is_shown_with_its_size_and_remedy() {
         let disk = &cluster.host(3).disk;
         disk.create_dir_all(stray).unwrap();
         disk.replace(&stray.join("00000000000000000000.log"), &[1; 5000])
+            .unwrap();
+        // The preallocated size of an index does not count.
+        disk.replace(&stray.join("00000000000000000000.timeindex"), &[0; 9000])
             .unwrap();
         cluster.restart(3).await;
         time::sleep(Duration::from_secs(70)).await;

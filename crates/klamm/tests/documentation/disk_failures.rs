@@ -29,6 +29,7 @@ fn the_runbook_for_a_failed_disk_replaces_its_replicas_and_its_voter() {
     cluster.operator.run_step(&format);
     cluster.start(3);
     assert!(cluster.operator.await_step(&voters).contains(&old_id));
+    await_problem(&mut cluster, "Voter 3 runs with a new metadata directory");
     cluster.operator.run_step(&replace);
     cluster.operator.run_step(&healthy);
     cluster.check_records("payments");
@@ -53,6 +54,10 @@ fn the_runbooks_for_a_missing_or_unreadable_log_copy_it_again() {
     cluster.operator.run(MAKE_UNREADABLE);
     cluster.start(3);
     cluster.operator.await_step(&cause);
+    await_problem(
+        &mut cluster,
+        "Broker 3 is running, but has 1 partition offline: orders-0",
+    );
     cluster.stop(3);
     cluster.operator.await_step(&describe);
     cluster.operator.run_step(&remove);
@@ -112,6 +117,13 @@ fn the_runbook_for_a_hung_disk_ends_with_a_healthy_cluster() {
 }
 
 /// Starts a cluster in which the file `fault` controls the disk of node 3.
+fn await_problem(cluster: &mut FaultyCluster, expected: &str) {
+    crate::console::eventually(expected, || {
+        let status = cluster.operator.run("klamm status --bootstrap-server $BROKERS || true");
+        status.contains(expected).then_some(())
+    });
+}
+
 fn start_with_injector() -> Option<FaultyCluster> {
     let mut cluster = FaultyCluster::format(DOCUMENT, 3);
     if cfg!(target_os = "linux") {

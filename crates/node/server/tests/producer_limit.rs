@@ -134,5 +134,10 @@ fn while_memory_is_short_only_the_client_with_many_producers_is_rejected_and_nam
         assert_eq!(other.unwrap().send(&request).await.unwrap().error_code, 0);
         used.store(MEMORY_LIMIT / 2, Ordering::Relaxed);
         assert!(init_producer_id(&node).await.is_ok());
+        let note = notes().await.concat();
+        assert!(
+            note.contains("rejected") && note.contains("User:ANONYMOUS at"),
+            "{note}"
+        );
     });
 }

@@ -47,9 +47,12 @@ pub(super) struct BrokerStatus {
     /// The set-aside records and the missing segments, which become notes of the status.
     #[serde(skip)]
     pub(super) storage_notes: Vec<String>,
-    /// The problems with gaps and set-aside space, which only brokers of release 0.4.0 report.
+    /// The lost segment files. Brokers of release 0.4.0 report gaps and a lack of set-aside space instead.
     #[serde(skip)]
     pub(super) storage_problems: Vec<String>,
+    /// Whether the broker is fenced and its address has neither responded nor refused the connection.
+    #[serde(skip)]
+    pub(super) has_timed_out: bool,
     #[serde(flatten)]
     pub(super) load: ReplicaCounts,
     /// The address at which the broker has responded while it was unfenced.
@@ -100,6 +103,16 @@ impl BrokerStatus {
 
     pub(super) fn is_impaired(&self) -> bool {
         self.impairments.as_ref().is_some_and(|reasons| !reasons.is_empty())
+    }
+
+    pub(super) fn lacks_records(&self) -> bool {
+        self.corrupt_segments > Some(0) || !self.storage_problems.is_empty()
+    }
+
+    /// Returns whether a log has a gap, of which the broker does not know whether compaction has left it.
+    pub(super) fn has_unexplained_gap(&self) -> bool {
+        let mut notes = self.storage_notes.iter();
+        notes.any(|note| note.starts_with(StorageReport::GAP_NOTE))
     }
 
     /// Returns whether the broker can take over a partition. A stale broker would not notice its election.
@@ -226,7 +239,8 @@ async fn query(
             };
     } else if !all.iter().any(is_replacement) {
         // A failure is no error, because most fenced brokers are stopped.
-        let _ = time::timeout(FENCED_TIMEOUT, Box::pin(read_fenced(admin, &endpoint, &mut broker))).await;
+        let result = time::timeout(FENCED_TIMEOUT, Box::pin(read_fenced(admin, &endpoint, &mut broker))).await;
+        broker.has_timed_out = result.is_err();
     }
     broker
 }

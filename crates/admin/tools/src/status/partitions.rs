@@ -33,6 +33,9 @@ pub(super) struct PartitionSummary {
     /// For each responding broker, the responding leaders whose ISRs lack one of its online replicas.
     #[serde(skip)]
     pub(super) lagging_followers: BTreeMap<i32, BTreeSet<i32>>,
+    /// For each responding broker, the partitions whose replica on that broker is offline.
+    #[serde(skip)]
+    pub(super) offline_replicas: BTreeMap<i32, PartitionGroup>,
     /// The effect of the stop on partitions that have a replica out of sync, so that waiting can help.
     #[serde(skip)]
     pub(super) stop_when_degraded: StopImpact,
@@ -144,6 +147,9 @@ impl PartitionSummary {
             counts.out_of_sync_replicas += u64::from(is_missing);
             in_sync += usize::from(is_in_sync);
             is_degraded |= is_missing;
+            if context.live_brokers.contains(&replica) && partition.offline_replicas.contains(&replica) {
+                self.offline_replicas.entry(replica).or_default().add(topic, partition);
+            }
             if is_missing
                 && context.is_online(partition, replica)
                 && let Some(leader) = partition.leader.filter(|id| context.is_online(partition, *id))

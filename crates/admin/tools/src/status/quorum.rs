@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use klamm_client::{Admin, QuorumDescription, VoterProbe};
 use klamm_io::time;
 use klamm_protocol::messages::describe_quorum_response::ReplicaState;
-use klamm_types::NodeId;
+use klamm_types::{NodeId, Uuid};
 use serde::Serialize;
 
 use super::brokers::{self, BrokerStatus, PROBES_MAX};
@@ -36,6 +36,9 @@ pub(super) struct VoterStatus {
     pub(super) lag: Option<i64>,
     /// Whether a broker can connect to the voter's controller listener, or `None` if no broker has probed it.
     pub(super) reachable: Option<bool>,
+    /// The voter's directory ID, if its node now fetches as an observer with another one.
+    #[serde(skip)]
+    pub(super) replaced_directory: Option<Uuid>,
 }
 
 impl VoterStatus {
@@ -101,6 +104,13 @@ impl QuorumStatus {
         let leader_end = latest
             .leader_state()
             .map_or(current.high_watermark, |leader| leader.log_end_offset);
+        let is_replaced = |voter: &ReplicaState| {
+            current.observers.iter().any(|observer| {
+                observer.replica_id == voter.replica_id
+                    && observer.replica_directory_id != voter.replica_directory_id
+                    && latest.has_fetched_since(observer, baseline)
+            })
+        };
         let voter_status = |voter: &ReplicaState| VoterStatus {
             id: voter.replica_id,
             in_sync: voter.replica_id == current.leader_id
@@ -108,6 +118,7 @@ impl QuorumStatus {
                     && voter.log_end_offset >= baseline.partition.high_watermark,
             lag: (voter.log_end_offset >= 0).then(|| leader_end.saturating_sub(voter.log_end_offset).max(0)),
             reachable: None,
+            replaced_directory: is_replaced(voter).then_some(voter.replica_directory_id),
         };
         let mut voters: Vec<VoterStatus> = current.current_voters.iter().map(voter_status).collect();
         voters.sort_by_key(|voter| voter.id);

@@ -89,10 +89,10 @@ impl ClusterStatus {
             .filter(|broker| broker.is_live())
             .map(|broker| broker.id)
             .collect();
-        // The node to stop may have the only intact copy of a corrupt segment.
+        // The node to stop may have the only intact copy of a corrupt or lost segment.
         let impaired = brokers
             .iter()
-            .filter(|broker| broker.is_impaired() || broker.corrupt_segments > Some(0));
+            .filter(|broker| broker.is_impaired() || broker.lacks_records());
         context.impaired_brokers = impaired.map(|broker| broker.id).collect();
         let mut notes = notes::read(&admin, &mut brokers).await;
         let partitions = PartitionSummary::read(&admin, view.as_ref(), &context, &mut unknown).await;
@@ -104,6 +104,11 @@ impl ClusterStatus {
         let mut found = partition_problems(&partitions);
         found.extend(quorum.iter().flat_map(quorum_problems));
         found.extend(brokers.iter().flat_map(broker_problems));
+        found.extend(
+            brokers
+                .iter()
+                .filter_map(|broker| offline_log_problem(broker, &partitions)),
+        );
         found.extend(follower_problems(&partitions));
         let verdict = unknown.verdict(!found.is_empty());
         let responding = brokers.iter().find(|broker| broker.is_live());
@@ -253,6 +258,19 @@ fn partition_problems(partitions: &PartitionSummary) -> Vec<String> {
     problems.into_iter().flatten().collect()
 }
 
+/// Reports the offline replicas of a running broker, unless an offline disk explains them.
+fn offline_log_problem(broker: &BrokerStatus, partitions: &PartitionSummary) -> Option<String> {
+    let offline = partitions.offline_replicas.get(&broker.id)?.describe("offline")?;
+    let has_healthy_disks = broker.error.is_none() && broker.disks.iter().all(|disk| disk.online);
+    has_healthy_disks.then(|| {
+        format!(
+            "Broker {} is running, but has {offline}. If that persists, search its log for the partition and for `cannot open \
+             the log`",
+            broker.id
+        )
+    })
+}
+
 fn follower_problems(partitions: &PartitionSummary) -> Vec<String> {
     let problems = partitions.lagging_followers.iter().map(|(follower, leaders)| {
         let noun = if leaders.len() == 1 { "leader" } else { "leaders" };
@@ -268,7 +286,13 @@ fn follower_problems(partitions: &PartitionSummary) -> Vec<String> {
 
 fn quorum_problems(quorum: &QuorumStatus) -> Vec<String> {
     let lagging = quorum.voters.iter().filter(|voter| !voter.in_sync);
-    let problems = lagging.map(|voter| format!("Voter {} is not in sync with the quorum leader", voter.id));
+    let problems = lagging.map(|VoterStatus { id, replaced_directory, .. }| match replaced_directory {
+        Some(directory) => format!(
+            "Voter {id} runs with a new metadata directory, so it cannot vote. Run `klamm metadata-quorum remove-controller \
+             --controller-id {id} --controller-directory-id={directory}`, and then `add-controller` on that node"
+        ),
+        None => format!("Voter {id} is not in sync with the quorum leader"),
+    });
     let unreachable = quorum.voters.iter().filter(|voter| voter.is_unreachable());
     let unreachable = unreachable.map(|voter| {
         format!(
@@ -285,6 +309,11 @@ fn broker_problems(broker: &BrokerStatus) -> Vec<String> {
     let state = match (broker.state, &broker.error) {
         (BrokerState::Fenced, _) if broker.version.is_some() => Some(format!(
             "Broker {id} is fenced, but running. Check its log, its disks and its connection to the controllers"
+        )),
+        (BrokerState::Fenced, _) if broker.has_timed_out => Some(format!(
+            "Broker {id} is fenced. It does not respond at {}: if it is running, check the firewall and its log. Otherwise \
+             start it, or decommission it if it was removed permanently",
+            broker.address
         )),
         (BrokerState::Fenced, _) => Some(format!(
             "Broker {id} is fenced. It does not respond: start it if it is stopped, or decommission it if it was removed \
@@ -337,6 +366,7 @@ mod tests {
             in_sync,
             lag: None,
             reachable: None,
+            replaced_directory: None,
         };
         let quorum = QuorumStatus {
             election_wait: None,

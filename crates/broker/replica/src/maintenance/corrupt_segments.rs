@@ -71,7 +71,7 @@ impl CorruptSegments {
         self.has_new.notified().await;
     }
 
-    pub(crate) fn confirmed_count(&self) -> usize {
-        self.confirmed.lock().len()
+    pub(crate) fn confirmed_keys(&self) -> Vec<SegmentKey> {
+        self.confirmed.lock().keys().copied().collect()
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
+use klamm_client::StorageReport;
 use klamm_io::Blocking;
 use klamm_log::{LogSnapshot, MissingOffsets};
 use klamm_types::TopicPartition;
@@ -39,27 +40,34 @@ impl MissingSegments {
         }
     }
 
-    /// Returns one clause for each affected replica, unless retention has passed its missing offsets.
-    pub(crate) fn describe(&self) -> Vec<String> {
+    /// Returns one clause for each affected replica, with whether the loss is certain, unless retention has passed its missing
+    /// offsets.
+    pub(crate) fn describe(&self) -> Vec<(String, bool)> {
         let mut found = self.0.lock();
         found.retain(|_, (partition, missing)| {
             let start = partition
                 .upgrade()
                 .and_then(|partition| partition.inspect(LogSnapshot::local_start_offset));
-            start.is_some_and(|start| start < missing.0.end)
+            start.is_some_and(|start| start < missing.offsets.end)
         });
         found
             .iter()
-            .map(|(name, (_, missing))| describe(name, missing))
+            .map(|(name, (_, missing))| (describe(name, missing), missing.is_file_lost))
             .collect()
     }
 }
 
-fn describe(name: &TopicPartition, MissingOffsets(offsets): &MissingOffsets) -> String {
+fn describe(name: &TopicPartition, missing: &MissingOffsets) -> String {
+    let offsets = format!(
+        "the offsets {} to {} of {name}",
+        missing.offsets.start,
+        missing.offsets.end - 1
+    );
+    if missing.is_file_lost {
+        return format!("has lost the segment file with {offsets}. Replace this replica from one that has them");
+    }
     format!(
-        "has no segment with the offsets {} to {} of {name}. Unless the topic was once compacted, replace this replica \
-         from one that has them",
-        offsets.start,
-        offsets.end - 1
+        "{} {offsets}. Unless the topic was once compacted, replace this replica from one that has them",
+        StorageReport::GAP_NOTE
     )
 }

@@ -17,7 +17,7 @@ use klamm_types::Offset;
 use super::SegmentRepairer;
 use crate::context::BrokerContext;
 use crate::directories::failures::FailureHandler;
-use crate::maintenance::corrupt_segments::CorruptSegments;
+use crate::maintenance::corrupt_segments::{CorruptSegments, SegmentKey};
 use crate::maintenance::missing_segments::MissingSegments;
 use crate::metadata::log_settings::mirror_state;
 use crate::metadata::topic_table::TopicTable;
@@ -54,8 +54,17 @@ impl Scrubber {
         })
     }
 
+    /// Counts the corrupt segments, except those whose records are all deleted and which only wait for the next retention check.
     pub(crate) fn damaged_count(&self) -> usize {
-        self.corrupt_segments.confirmed_count()
+        let is_deleted = |&(topic_id, number, segment): &SegmentKey| {
+            let partition = self.table.identified(topic_id, number)?;
+            partition.inspect(|log| {
+                let end = log.reader().segment_end_offset(segment);
+                end.unwrap_or(segment + 1) <= log.log_start_offset()
+            })
+        };
+        let keys = self.corrupt_segments.confirmed_keys();
+        keys.iter().filter(|key| is_deleted(key) != Some(true)).count()
     }
 
     pub(crate) fn checked_bytes(&self) -> u64 {

@@ -180,12 +180,22 @@ impl ReplicaManager {
         self.maintenance.scrubber.damaged_count()
     }
 
-    /// Describes the set-aside records and the missing segments, in clauses whose subject is this broker.
+    /// Describes the set-aside records and the gaps in logs, in clauses whose subject is this broker.
     pub fn storage_notes(&self) -> Vec<String> {
-        let mut notes = self.maintenance.scrubber.missing_segments.describe();
-        notes.truncate(MISSING_SEGMENT_NOTES_MAX);
+        let mut notes = self.describe_missing_segments(false);
         notes.extend(self.fetchers.set_aside.describe());
         notes
+    }
+
+    /// Describes the lost segment files, in clauses whose subject is this broker.
+    pub fn storage_problems(&self) -> Vec<String> {
+        self.describe_missing_segments(true)
+    }
+
+    fn describe_missing_segments(&self, is_certain_loss: bool) -> Vec<String> {
+        let all = self.maintenance.scrubber.missing_segments.describe().into_iter();
+        let selected = all.filter(|(_, is_certain)| *is_certain == is_certain_loss);
+        selected.map(|(text, _)| text).take(MISSING_SEGMENT_NOTES_MAX).collect()
     }
 
     pub fn isr(&self) -> &IsrTracker {

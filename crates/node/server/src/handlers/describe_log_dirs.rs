@@ -86,14 +86,14 @@ pub(crate) fn handle(
                     response.unknown_tagged_fields.push(report.to_tagged_field());
                 }
                 if StorageReport::is_requested(&request) {
-                    let report = storage_report(&broker, &replicas);
-                    response.unknown_tagged_fields.push(report.to_tagged_field());
                     let mut notes = replicas.storage_notes();
                     let limit = broker.producer_limit.as_ref();
                     notes.extend(limit.and_then(|limit| limit.describe(replicas.producer_count())));
-                    response
-                        .unknown_tagged_fields
-                        .push(StorageReport::notes_to_tagged_field(&notes));
+                    response.unknown_tagged_fields.extend([
+                        storage_report(&broker, &replicas).to_tagged_field(),
+                        StorageReport::notes_to_tagged_field(&notes),
+                        StorageReport::problems_to_tagged_field(&replicas.storage_problems()),
+                    ]);
                 }
                 response
             }

@@ -24,6 +24,8 @@ pub(crate) struct ProducerLimit {
     /// Whether the operator has set the count, so that it applies even while memory is free.
     is_explicit: bool,
     assigned: Mutex<AssignedIds>,
+    /// The time of the last rejection, and the client's principal and address.
+    last_rejection: Mutex<Option<(Monotonic, String)>>,
     /// Keeps the limit's metric registered.
     _count_max_gauge: Gauge,
     clients_gauge: Gauge,
@@ -59,6 +61,7 @@ impl ProducerLimit {
                 halved_at: io.clock.monotonic(),
                 ..AssignedIds::default()
             }),
+            last_rejection: Mutex::default(),
             _count_max_gauge: count_max_gauge,
             clients_gauge: io.metrics.gauge(&metrics::PRODUCER_ID_CLIENTS, Vec::new()),
             rejections: io.metrics.counter(&metrics::PRODUCER_ID_REJECTIONS, Vec::new()),
@@ -81,6 +84,12 @@ impl ProducerLimit {
             return Ok(());
         }
         self.rejections.add(1);
+        let name = format!(
+            "{} at {}",
+            client.principal.to_string().escape_debug(),
+            client.peer.ip()
+        );
+        *self.last_rejection.lock() = Some((now, name));
         if self.log_limiter.is_due(now) {
             tracing::warn!(
                 peer = %client.peer, principal = %client.principal, count,
@@ -92,10 +101,11 @@ impl ProducerLimit {
         Err(ErrorCode::POLICY_VIOLATION)
     }
 
-    /// Returns a clause whose subject is the broker, if it is at the limit with `count` producer IDs.
+    /// Returns a clause whose subject is the broker, if it is at the limit with `count` producer IDs, or has recently
+    /// rejected a producer.
     pub(crate) fn describe(&self, count: usize) -> Option<String> {
         if !self.is_reached(count) {
-            return None;
+            return self.describe_last_rejection();
         }
         let assigned = self.assigned.lock();
         let example = match assigned.counts.iter().max_by_key(|(_, count)| **count) {
@@ -107,6 +117,18 @@ impl ProducerLimit {
              most{example}; {}",
             self.remedy()
         ))
+    }
+
+    fn describe_last_rejection(&self) -> Option<String> {
+        let (time, client) = self.last_rejection.lock().clone()?;
+        let age = self.io.clock.monotonic().since(time);
+        (age < REJECTION_NOTE_DURATION).then(|| {
+            format!(
+                "rejected a new idempotent producer of {client} {} s ago, because it had too many producer IDs; {}",
+                age.as_secs(),
+                self.remedy()
+            )
+        })
     }
 
     fn is_reached(&self, count: usize) -> bool {
@@ -157,6 +179,8 @@ const SHORT_MEMORY_PERCENT: u64 = 75;
 /// An ordinary application has no more producers than this.
 const IDS_ALWAYS_ASSIGNED: u64 = 10;
 const CLIENTS_MAX: usize = 10_000;
+/// Memory can fall below the threshold seconds after a rejection, long before an operator runs `klamm status`.
+const REJECTION_NOTE_DURATION: Duration = Duration::from_secs(3600);
 
 #[cfg(test)]
 mod tests {

@@ -8,27 +8,35 @@ use super::LogSnapshot;
 use crate::error::{DiskContext, Result};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MissingOffsets(pub Range<Offset>);
+pub struct MissingOffsets {
+    pub offsets: Range<Offset>,
+    /// Whether the segment's file has disappeared from the open log, which rules out compaction as the cause.
+    pub is_file_lost: bool,
+}
 
 impl MissingOffsets {
-    /// Returns the first missing offsets of a log. In a compacted log, a file that was already gone at startup cannot be told
-    /// from a compaction gap. Reads the end of each sealed segment, so it blocks on disk I/O.
+    /// Returns the offsets of a log's first lost file, or else its first gap. In a compacted log, a file that was already gone
+    /// at startup looks like a compaction gap. Reads the end of each sealed segment, so it blocks on disk I/O.
     pub fn find(log: &LogSnapshot) -> Result<Option<Self>> {
         let is_compacted = log.config.is_compact || log.status().cleaned_to.is_some();
+        let mut first_gap = None;
         for (index, segment) in log.segments.sealed().iter().enumerate() {
             let path = segment.path(&log.dir);
-            let stored_end = if !log.dir.env.disk.exists(&path).disk("check the existence of", &path)? {
+            let is_file_lost = !log.dir.env.disk.exists(&path).disk("check the existence of", &path)?;
+            let stored_end = if is_file_lost {
                 segment.base_offset()
-            } else if is_compacted {
+            } else if is_compacted || first_gap.is_some() {
                 continue;
             } else {
                 segment.next_offset(&log.dir)?
             };
-            let missing = stored_end.max(log.log_start_offset())..log.segments.sealed_end_offset(index);
-            if !missing.is_empty() {
-                return Ok(Some(Self(missing)));
+            let offsets = stored_end.max(log.log_start_offset())..log.segments.sealed_end_offset(index);
+            let missing = (!offsets.is_empty()).then_some(Self { offsets, is_file_lost });
+            if is_file_lost && missing.is_some() {
+                return Ok(missing);
             }
+            first_gap = first_gap.or(missing);
         }
-        Ok(None)
+        Ok(first_gap)
     }
 }
