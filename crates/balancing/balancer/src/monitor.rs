@@ -148,6 +148,11 @@ impl Report {
         self.own_moves().map(|ongoing| ongoing.remaining_bytes).sum::<u64>() + self.plan.bytes()
     }
 
+    /// Like [`Self::remaining_bytes`], including the moves of other tools.
+    pub fn total_remaining_bytes(&self) -> u64 {
+        self.moves.iter().map(|ongoing| ongoing.remaining_bytes).sum::<u64>() + self.plan.bytes()
+    }
+
     pub fn own_moves(&self) -> impl Iterator<Item = &OngoingMove> {
         self.moves.iter().filter(|ongoing| ongoing.is_own)
     }

@@ -101,6 +101,11 @@ pub enum Note {
         count: usize,
         first: TopicPartition,
     },
+    /// A broker without replicas is down. It distorts no mean, so the other brokers are balanced without it.
+    Down {
+        broker: i32,
+        state: &'static str,
+    },
     /// A broker that is up receives no replicas.
     Closed {
         broker: i32,
@@ -159,11 +164,8 @@ impl Plan {
 
     /// Returns whether something that the moves do not resolve keeps the cluster from meeting the goals.
     pub fn is_obstructed(&self) -> bool {
-        let keeps_failed_replicas = |note: &Note| matches!(note, Note::FailedReplicas { is_due: false, .. });
-        !self.blocked.is_empty()
-            || self.is_deferred()
-            || self.lacks_space()
-            || self.notes.iter().any(keeps_failed_replicas)
+        let is_obstacle = |note: &Note| matches!(note, Note::FailedReplicas { is_due: false, .. } | Note::Down { .. });
+        !self.blocked.is_empty() || self.is_deferred() || self.lacks_space() || self.notes.iter().any(is_obstacle)
     }
 
     /// Estimates the duration of the moves if every broker sends and receives `rate` bytes per second. The leaders that
@@ -252,6 +254,10 @@ impl fmt::Display for Note {
             Self::Deferred { broker, state } => write!(
                 f,
                 "Balancing waits for broker {broker} ({state}). Bring it back into service, or decommission it."
+            ),
+            Self::Down { broker, state } => write!(
+                f,
+                "Broker {broker} ({state}) has no replicas and receives none. Start it, or decommission it."
             ),
             Self::DiskStaysFull {
                 broker,

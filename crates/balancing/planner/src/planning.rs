@@ -60,6 +60,7 @@ fn search(snapshot: &Snapshot, options: &Options, may_add_copies: bool) -> Plan 
     }
     if options.scope == Scope::Cluster && absent.is_none() {
         notes.extend(find_brokers_without_space(&placement));
+        notes.extend(find_empty_down_brokers(snapshot));
     }
     restore_unchanged_orders(&mut placement);
     blocked.extend(balance_leaders(&mut placement, absent.is_none()));
@@ -125,6 +126,20 @@ fn find_absent_broker(placement: &Placement<'_>) -> Option<Note> {
         broker: broker.id,
         state: broker.state_label(),
     })
+}
+
+fn find_empty_down_brokers(snapshot: &Snapshot) -> Vec<Note> {
+    let has_replicas = |id: i32| {
+        let mut replicas = snapshot.partitions.iter().flat_map(|partition| &partition.replicas);
+        replicas.any(|replica| replica.broker == id)
+    };
+    let brokers = snapshot.brokers.iter();
+    let down = brokers.filter(|broker| !broker.is_up() && broker.is_assignable() && !has_replicas(broker.id));
+    down.map(|broker| Note::Down {
+        broker: broker.id,
+        state: broker.state_label(),
+    })
+    .collect()
 }
 
 fn balance_replicas(index: &mut IndexedPlacement<'_, '_>) {

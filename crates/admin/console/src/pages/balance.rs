@@ -58,7 +58,7 @@ fn summary(settings: &Settings, report: &Report) -> Markup {
             (figure("Continuous mode", settings.mode.name()))
             (figure("Moves in progress", count(report.moves.len())))
             (figure("Planned moves", count(report.plan.moves.len())))
-            (figure("Left to copy", bytes(report.remaining_bytes() as f64)))
+            (figure("Left to copy", bytes(report.total_remaining_bytes() as f64)))
             (figure("Plan at full speed", duration(report.plan.duration_at(settings.throttle).as_secs_f64())))
         }
         @if let Some(pause) = &report.pause { p.notice.warn { "No move starts while " (pause.to_string()) "." } }

@@ -105,13 +105,27 @@ pub(crate) async fn execute(
             } else {
                 "Stopped"
             };
-            terminal.error_line(format!(
-                "{cause} with {} in progress. Repeat the command to continue, or run klamm balance cancel.",
-                counted(run.status().active_moves, "move")
-            ))?;
+            terminal.error_line(format!("{cause} with {}", describe_interruption(run.status())))?;
             Err(failure)
         }
     }
+}
+
+/// Describes the moves of a run that has stopped early, and the commands that continue or cancel them.
+fn describe_interruption(status: &RunStatus) -> String {
+    let mut obstacles = status.waiting.values();
+    let is_blocked = obstacles.any(|obstacle| *obstacle == Obstacle::AlreadyMoving);
+    let mut text = format!(
+        "{} in progress. Repeat the command to continue",
+        counted(status.active_moves, "move")
+    );
+    if status.active_moves > 0 || !is_blocked {
+        text += ", or run klamm balance cancel";
+    }
+    if is_blocked {
+        text += ". It waits for a reassignment of another tool, which klamm reassign-partitions --cancel cancels";
+    }
+    text + "."
 }
 
 async fn drive(run: &mut Run<'_>, terminal: &mut Terminal<'_>) -> Result<RunState, Failure> {

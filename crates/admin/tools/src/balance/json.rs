@@ -28,7 +28,7 @@ pub(super) fn status(report: &Report, settings: &Settings) -> Value {
         "suspendedSeconds": report.suspension.map(|left| left.as_secs()),
         "decommissioning": Value::from_iter(leaving),
         "maintenance": Value::from_iter(report.journal.in_maintenance()),
-        "remainingBytes": report.remaining_bytes(),
+        "remainingBytes": report.total_remaining_bytes(),
         "plannedMoves": report.plan.moves.len(),
         "moves": Value::from_iter(report.moves.iter().map(ongoing_move)),
         "blocked": Value::from_iter(report.blocked.iter().map(blocked)),

@@ -262,7 +262,9 @@ async fn status(session: Session, terminal: &mut Terminal<'_>) -> Outcome {
 async fn cancel(mut session: Session, terminal: &mut Terminal<'_>) -> Outcome {
     let status = execute(&mut session, true, terminal).await?;
     let journal = klamm_balancer::Journal::read(&session.cluster).await?;
-    screen::print_cancellation(&status, &journal, &session, terminal)
+    let mut foreign = session.admin.reassignments(None).await?;
+    foreign.retain(|partition, _| !status.waiting.contains_key(partition) && !status.cancelled.contains(partition));
+    screen::print_cancellation(&status, &journal, foreign.len(), &session, terminal)
 }
 
 /// The time for which `status` watches the moves. It is longer than the window over which a broker averages its throttle,

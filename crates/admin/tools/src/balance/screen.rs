@@ -76,7 +76,7 @@ pub(super) fn print_status(report: &Report, session: &Session, terminal: &mut Te
             suspension.unwrap_or_default()
         ),
         format!("In progress:     {}", counted(report.moves.len(), "move")),
-        format!("Left to copy:    {}", ByteSize(report.remaining_bytes())),
+        format!("Left to copy:    {}", ByteSize(report.total_remaining_bytes())),
     ];
     lines.extend(describe_leaving(&report.journal).map(|leaving| format!("Decommissioning: {leaving}")));
     lines.extend(
@@ -124,6 +124,7 @@ pub(crate) fn print_completion(status: &RunStatus, terminal: &mut Terminal<'_>) 
 pub(super) fn print_cancellation(
     status: &RunStatus,
     journal: &Journal,
+    foreign_count: usize,
     session: &Session,
     terminal: &mut Terminal<'_>,
 ) -> Outcome {
@@ -136,6 +137,12 @@ pub(super) fn print_cancellation(
                 .iter()
                 .map(|(partition, obstacle)| format!("- {partition}: {obstacle}")),
         );
+    }
+    if foreign_count > 0 {
+        lines.push(format!(
+            "Left {} of other tools in progress, which klamm reassign-partitions --cancel cancels.",
+            counted(foreign_count, "reassignment")
+        ));
     }
     if session.request.settings.mode == BalancerMode::Auto {
         lines.push("The continuous balancer is suspended for one hour, or until klamm balance apply.".to_owned());
