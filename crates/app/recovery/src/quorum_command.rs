@@ -40,6 +40,9 @@ pub struct RecoverArguments {
     /// The nodes whose metadata will never return
     #[arg(long, value_name = "ID,...", value_delimiter = ',', value_parser = clap::value_parser!(i32).range(0..))]
     lost: Vec<i32>,
+    /// The nodes that have not run since their report was saved, although their metadata cannot prove that
+    #[arg(long, value_name = "ID,...", value_delimiter = ',', value_parser = clap::value_parser!(i32).range(0..))]
+    trust_reports: Vec<i32>,
     /// Use a corrupt copy up to its first unreadable record
     #[arg(long)]
     accept_incomplete: bool,
@@ -79,7 +82,7 @@ fn inspect(io: &Io, config: &NodeConfig, save: Option<&Path>) -> anyhow::Result<
         ],
     };
     if let Some(reports) = save {
-        let saved = NodeReport::collect(io, config, position)?.save(&*io.disk, &std::path::absolute(reports)?);
+        let saved = NodeReport::collect(io, config, copy.as_ref())?.save(&*io.disk, &std::path::absolute(reports)?);
         let path = saved.with_context(|| format!("cannot save the report in {}", reports.display()))?;
         lines.push(format!("Report:      {}", path.display()));
     }
@@ -98,6 +101,7 @@ fn recover(io: &Io, arguments: &RecoverArguments) -> anyhow::Result<Vec<String>>
         survivors: reports.iter().filter_map(|report| report.position).collect(),
         reports: reports.into_iter().map(|report| (report.node, report)).collect(),
         lost: arguments.lost.iter().copied().map(NodeId).collect(),
+        trusted_reports: arguments.trust_reports.iter().copied().map(NodeId).collect(),
         accept_incomplete: arguments.accept_incomplete,
     };
     let recovery = if arguments.execute {

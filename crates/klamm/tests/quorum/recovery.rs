@@ -104,6 +104,34 @@ fn the_start_instructions_of_a_single_static_voter_name_no_other_controllers() {
     text.assert_lacks("of the other controllers");
 }
 
+#[test]
+fn a_report_from_before_a_restart_is_rejected_whatever_its_time() {
+    let dir = tempfile::tempdir().unwrap();
+    let reports = dir.path().join("reports");
+    let mut node = ClusterNode::new(dir.path(), klamm, 1, "broker,controller");
+    node.configure(&format!("controller.quorum.voters=1@{}\n", node.controller()));
+    node.format(&[]);
+    let config = node.config.clone();
+    let quorum = |step: &str, option: &str| {
+        let mut command = klamm();
+        command.args(["quorum", step, option]).arg(&reports);
+        command.arg("--config").arg(&config);
+        command
+    };
+    node.start();
+    node.kill();
+    output(&mut quorum("inspect", "--save"));
+    output(&mut quorum("recover", "--reports"));
+    node.start();
+    node.kill();
+    // The node's clock was far ahead when it saved the report.
+    let file = reports.join("node-1.report");
+    let text = std::fs::read_to_string(&file).unwrap();
+    std::fs::write(&file, text.replace("\nsaved ", "\nsaved 1")).unwrap();
+    failure_output(&quorum("recover", "--reports").output().unwrap()).assert_contains("from before its last start");
+    output(quorum("recover", "--reports").args(["--trust-reports", "1"]));
+}
+
 impl Deployment {
     fn new(roles: [&'static str; 3]) -> Self {
         let dir = tempfile::tempdir().unwrap();

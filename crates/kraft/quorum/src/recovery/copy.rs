@@ -90,6 +90,17 @@ impl MetadataCopy {
         self.loader.image()
     }
 
+    /// Returns the incarnation IDs with which a node is registered as a broker and as a controller.
+    pub(super) fn incarnations(&self, node: NodeId) -> Vec<Uuid> {
+        let cluster = &self.image().cluster;
+        let broker = cluster.broker(node).map(|broker| broker.incarnation_id);
+        let controller = cluster
+            .controllers
+            .get(&node)
+            .map(|controller| controller.incarnation_id);
+        broker.into_iter().chain(controller).collect()
+    }
+
     fn load(&mut self, io: &Io, log: &StoredLog) -> Result<(), QuorumError> {
         // Read these offsets first, because a running node raises them after it has appended the records.
         let recovery_point = RecoveryPoint::open(io.disk.clone(), &self.dir, false)?.end();

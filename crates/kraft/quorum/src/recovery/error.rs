@@ -49,6 +49,11 @@ pub enum RecoveryError {
          reports in a new directory, and copy the source again. If this error persists, check the clocks."
     )]
     OutdatedReport { node: NodeId, cause: &'static str },
+    #[error(
+        "The report of node {0} may be from before its last start, because its metadata lacks that registration. Stop the \
+         node, and save its report again. If you have done so and this error persists, pass --trust-reports {0}."
+    )]
+    UnprovenReport(NodeId),
     #[error("The report of node {0} is from another cluster than the source. Check --reports and --from.")]
     ForeignReport(NodeId),
     #[error("{} is not formatted. Mount its volume, or remove it from log.dirs if its disk is lost.", .0.display())]

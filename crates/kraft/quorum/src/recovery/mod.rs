@@ -46,6 +46,8 @@ pub struct RecoveryOptions {
     pub survivors: Vec<CopyPosition>,
     pub reports: BTreeMap<NodeId, NodeReport>,
     pub lost: BTreeSet<NodeId>,
+    /// The nodes of which the operator states that they have not run since their report.
+    pub trusted_reports: BTreeSet<NodeId>,
     pub accept_incomplete: bool,
 }
 
@@ -104,6 +106,7 @@ impl Recovery {
                 return Err(RecoveryError::MissingReport(*id));
             }
         }
+        check_reports_are_proven(options, &source, &lost)?;
         Ok(Self {
             epoch: LeaderEpoch(skip_epochs(source.position.end.epoch.0)?),
             changes: Changes::new(&source, &lost, &options.reports)?,
@@ -228,6 +231,22 @@ fn read_directory_ids(io: &Io, config: &NodeConfig, cluster_id: &str) -> Result<
         }
     }
     Ok(ids)
+}
+
+/// Checks that no node has run since its report. An empty report matters only for a broker whose partitions have survived.
+fn check_reports_are_proven(
+    options: &RecoveryOptions,
+    source: &MetadataCopy,
+    lost: &BTreeSet<NodeId>,
+) -> Result<(), RecoveryError> {
+    for (id, report) in &options.reports {
+        let has_partitions = source.image().cluster.broker(*id).is_some() && !lost.contains(id);
+        let is_relevant = has_partitions || !report.is_empty();
+        if is_relevant && !report.covers_last_start(source) && !options.trusted_reports.contains(id) {
+            return Err(RecoveryError::UnprovenReport(*id));
+        }
+    }
+    Ok(())
 }
 
 /// Checks that every node is accounted for, that none is ahead of the source, and that the old quorum cannot return.

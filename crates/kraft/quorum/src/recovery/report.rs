@@ -5,6 +5,7 @@
 //! saved 1798562419822                           milliseconds since the Unix epoch
 //! cluster MkU3OEVBNTcwNTJENDM2Qg                absent if the node is not formatted
 //! metadata 4:zTvyNqEiRZ2Vt5HMo2jupQ:4:1812      absent if the node has no metadata
+//! incarnation 8ibg_dI7TvyTHbS7aoOHwA            one for each of the node's registrations in its own metadata
 //! log orders-0 Fpf4KgOPSGO6agQjKZDtbw 7 5050    topic ID, leader epoch of the last batch or -1, log end offset
 //! end                                           reveals an incomplete copy of the file
 //! ```
@@ -18,7 +19,7 @@ use klamm_io::{Disk, Io};
 use klamm_log::{DirKind, DirName, LogDir, LogEnd, LogError, MetaProperties, OffsetCheckpoint, partition_metadata};
 use klamm_types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
-use super::{CopyPosition, RecoveryError, lock_directory};
+use super::{CopyPosition, MetadataCopy, RecoveryError, lock_directory};
 use crate::METADATA_LOG_DIR;
 use crate::metadata_log::stored_log::StoredLog;
 
@@ -29,6 +30,7 @@ pub struct NodeReport {
     pub log_ends: LogEnds,
     saved: Timestamp,
     cluster_id: Option<String>,
+    incarnations: Vec<Uuid>,
 }
 
 /// The ends of a broker's logs, by directory name and topic ID. The ID is zero if a power loss has destroyed it.
@@ -37,7 +39,8 @@ pub struct LogEnds(BTreeMap<(String, Uuid), LogEnd>);
 
 impl NodeReport {
     /// Reads the node's partitions. Fails on a running broker, because logs that still grow cannot be compared.
-    pub fn collect(io: &Io, config: &NodeConfig, position: Option<CopyPosition>) -> Result<Self, RecoveryError> {
+    pub fn collect(io: &Io, config: &NodeConfig, copy: Option<&MetadataCopy>) -> Result<Self, RecoveryError> {
+        let position = copy.map(|copy| copy.position);
         let mut log_ends = LogEnds::default();
         let mut properties = MetaProperties::read(&*io.disk, Path::new(&config.metadata_log_dir()))?;
         let dirs = if config.is_broker() {
@@ -59,6 +62,7 @@ impl NodeReport {
             log_ends,
             saved: io.clock.wall(),
             cluster_id: properties.map(|properties| properties.cluster_id),
+            incarnations: copy.map(|copy| copy.incarnations(config.node_id())).unwrap_or_default(),
         })
     }
 
@@ -82,6 +86,18 @@ impl NodeReport {
             return Ok(());
         };
         Err(RecoveryError::OutdatedReport { node: self.node, cause })
+    }
+
+    /// Returns whether the report's metadata has the node's last registrations in `source`. Every start registers a new
+    /// incarnation, so this proves without a clock that the node has not served since.
+    pub(super) fn covers_last_start(&self, source: &MetadataCopy) -> bool {
+        let registered = source.incarnations(self.node);
+        registered.iter().all(|id| self.incarnations.contains(id))
+    }
+
+    /// Returns whether the node had neither metadata nor partitions.
+    pub(super) fn is_empty(&self) -> bool {
+        self.position.is_none() && self.log_ends.0.is_empty()
     }
 
     /// Writes the report to a file in `dir`, and returns the file's path.
@@ -109,6 +125,7 @@ impl NodeReport {
             node: NodeId(lines.next()?.strip_prefix("node ")?.parse().ok()?),
             saved: Timestamp(lines.next()?.strip_prefix("saved ")?.parse().ok()?),
             cluster_id: None,
+            incarnations: Vec::new(),
             position: None,
             log_ends: LogEnds::default(),
         };
@@ -121,6 +138,7 @@ impl NodeReport {
             let words: Vec<&str> = line.split_whitespace().collect();
             match words[..] {
                 ["metadata", position] => report.position = Some(position.parse().ok()?),
+                ["incarnation", id] => report.incarnations.push(id.parse().ok()?),
                 ["log", name, topic_id, epoch, offset] => {
                     let epoch: i32 = epoch.parse().ok()?;
                     let end = LogEnd {
@@ -172,6 +190,9 @@ impl fmt::Display for NodeReport {
         }
         if let Some(position) = self.position {
             writeln!(f, "metadata {position}")?;
+        }
+        for id in &self.incarnations {
+            writeln!(f, "incarnation {id}")?;
         }
         for ((name, topic_id), end) in &self.log_ends.0 {
             writeln!(
@@ -229,7 +250,7 @@ mod tests {
     #[test]
     fn only_a_complete_report_is_accepted() {
         let text = "node 4\nsaved 9\ncluster c\n\
-                    metadata 4:zTvyNqEiRZ2Vt5HMo2jupQ:4:1812\nlog a-0 Fpf4KgOPSGO6agQjKZDtbw 7 50\n\
+                    metadata 4:zTvyNqEiRZ2Vt5HMo2jupQ:4:1812\nincarnation 8ibg_dI7TvyTHbS7aoOHwA\nlog a-0 Fpf4KgOPSGO6agQjKZDtbw 7 50\n\
                     log b-0 AAAAAAAAAAAAAAAAAAAAAA -1 9\nend\n";
         let report = NodeReport::parse(text).unwrap();
         assert_eq!(report.to_string(), text);

@@ -223,6 +223,7 @@ impl Cluster {
             source: (source != target).then(|| format!("/copy{DIR}").into()),
             survivors: all.clone().filter_map(|index| self.position(index)).collect(),
             reports: BTreeMap::new(),
+            trusted_reports: [].into(),
             lost: all
                 .filter(|index| self.position(*index).is_none())
                 .map(|index| NodeId(index as i32))
