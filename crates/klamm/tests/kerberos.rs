@@ -87,6 +87,14 @@ fn a_listener_logs_in_unless_it_is_no_initiator() {
 }
 
 #[test]
+fn a_wildcard_principal_is_rejected_with_its_remedy() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = configure(dir.path(), reserve_port_pairs(2), "principal=\"*\" isInitiator=false");
+    let checked = without_kdc(klamm().arg("check").arg(&file), dir.path()).output();
+    failure_output(&checked.unwrap()).assert_contains("the name of its own principal instead of *");
+}
+
+#[test]
 fn a_token_without_a_handshake_is_verified_only_below_level_4() {
     for (release, expected) in [
         ("3.9", "not a Kerberos 5 token"),

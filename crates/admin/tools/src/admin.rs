@@ -81,7 +81,11 @@ pub(crate) fn client_config(
     let mut config = ClientConfig::new(endpoints, kind);
     // The notice goes to the standard error of the process, which a simulated host does not own.
     if io.net.is_real() {
-        config.on_outage = Some(terminal::report_outage);
+        config.on_outage = Some(if security.kerberos.is_some() {
+            terminal::report_outage_with_kerberos
+        } else {
+            terminal::report_outage
+        });
     }
     config.detects_missing_sasl = true;
     let pin = properties.get(CLUSTER_ID_KEY).map(|id| ClusterIdPin::new(id.trim()));

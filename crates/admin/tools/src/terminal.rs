@@ -37,6 +37,17 @@ pub(crate) fn report_outage(server: &Endpoint, error: Option<&ClientError>) {
     let _ = writeln!(io::stderr(), "{server} is not responding{reason}; retrying.");
 }
 
+/// Like [`report_outage`], for a client whose pending connection may also be waiting for a service ticket.
+pub(crate) fn report_outage_with_kerberos(server: &Endpoint, error: Option<&ClientError>) {
+    if error.is_some() {
+        return report_outage(server, error);
+    }
+    let _ = writeln!(
+        io::stderr(),
+        "{server} or the Kerberos KDC is not responding; retrying."
+    );
+}
+
 /// Reads the next chunk of standard input on another thread, because the read blocks. Returns an empty chunk at end of
 /// input.
 pub(crate) async fn read_chunk(input: &mut Box<dyn BufRead + Send>, io: &Io) -> io::Result<Vec<u8>> {

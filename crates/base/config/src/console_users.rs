@@ -151,6 +151,7 @@ pub(crate) fn warnings(config: &NodeConfig) -> Vec<String> {
     passwords
         .into_iter()
         .chain(describe_wildcard(config, &users, &prefix))
+        .chain(describe_patterns(config))
         .collect()
 }
 
@@ -193,6 +194,31 @@ fn describe_wildcard(config: &NodeConfig, users: &ConsoleUsers, prefix: &str) ->
     Some(format!(
         "* admits every account of the identity provider to the console, and {danger}"
     ))
+}
+
+/// Reports the entries that look like a pattern or like several names. An account may have such a name, so they are no errors.
+fn describe_patterns(config: &NodeConfig) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for key in [
+        keys::KLAMM_CONSOLE_OIDC_USERS,
+        keys::KLAMM_CONSOLE_OIDC_READ_ONLY_USERS,
+        keys::KLAMM_CONSOLE_USERS,
+        keys::KLAMM_CONSOLE_READ_ONLY_USERS,
+        keys::KLAMM_CONSOLE_ACL_USERS,
+    ] {
+        let name = key.name();
+        let users = config.get(key);
+        let suspicious = users
+            .iter()
+            .filter(|user| *user != ANY_USER && user.contains(['*', ';']));
+        warnings.extend(suspicious.map(|user| {
+            format!(
+                "{user} in {name} matches only an account with exactly that name. The list has no patterns, so name each \
+                 user, and separate them with commas."
+            )
+        }));
+    }
+    warnings
 }
 
 fn contains(list: &[String], entry: &str) -> bool {

@@ -48,6 +48,25 @@ fn a_list_that_also_admits_passwords_causes_a_warning() {
 }
 
 #[test]
+fn a_list_entry_with_a_pattern_or_a_semicolon_causes_a_warning() {
+    let node = TestNode::formatted();
+    let recipe = Recipe::start("Keycloak");
+    for entry in ["sso-*", "sso-alice;sso-bob"] {
+        let text = check(&node, &recipe, &format!("~read.only.users={entry}"), &[]);
+        text.assert_contains(&format!("{entry} in klamm.console.oidc.read.only.users"));
+    }
+}
+
+#[test]
+fn a_token_endpoint_that_returns_no_token_is_an_obstacle() {
+    let node = TestNode::formatted();
+    let recipe = Recipe::start("Keycloak");
+    let metadata = json!({"token_endpoint": format!("{}/keys", recipe.provider.url())});
+    recipe.provider.update(|profile| profile.metadata = metadata);
+    check(&node, &recipe, "", &["token endpoint"]);
+}
+
+#[test]
 fn a_missing_trust_store_is_an_obstacle() {
     let node = TestNode::formatted();
     let missing = node.path("missing.pem");

@@ -120,6 +120,10 @@ impl RelyingParty {
                 warnings.push(LoginProblem::new(reason, CLIENT_REMEDY));
                 Ok(())
             }
+            Ok(tokens) if !tokens["id_token"].is_string() => Err(LoginProblem::new(
+                "the token endpoint reports success, but returns no ID token",
+                "Check token_endpoint in the provider's metadata, and any proxy in front of it.",
+            )),
             _ => Ok(()),
         }
     }

@@ -99,6 +99,8 @@ impl KerberosLogin {
     /// server.
     pub(crate) fn check_server(self, key: &str) -> Result<Self, SaslError> {
         let missing = match (&self.keytab, &self.principal) {
+            // Java's login module accepts this value, but Kafka then finds no principal and rejects every client.
+            (Some(_), Some(principal)) if principal == "*" => "the name of its own principal instead of *",
             (Some(_), Some(_)) => return Ok(self),
             (None, _) => "useKeyTab=true and the option keyTab",
             (_, None) => "the option principal",
