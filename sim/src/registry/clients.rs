@@ -118,6 +118,7 @@ impl<'a> Client<'a> {
     }
 
     async fn read_back(&self, host: &str, written: &Version) -> Option<()> {
+        let started_ms = self.world.verdict.now_ms();
         let read = if self.random.one_in(3) {
             let body = self
                 .call(host, &format!("GET /schemas/ids/{}", written.id), 200)
@@ -130,7 +131,9 @@ impl<'a> Client<'a> {
             let target = format!("GET /subjects/{}/versions/latest", written.subject);
             Version::from_json(&self.call(host, &target, 200).await?)
         };
-        if read.number < written.number {
+        // A node serves an outdated `latest` only after it has waited in vain for a current state.
+        let has_timed_out = self.world.verdict.now_ms() - started_ms >= STALE_READ_WAIT_MS;
+        if read.number < written.number && !has_timed_out {
             self.world
                 .verdict
                 .report("stale reads", format!("{host} returned {read:?} after {written:?}"));
@@ -177,3 +180,5 @@ impl<'a> Client<'a> {
 }
 
 pub(super) const TICK_MS: u64 = 700;
+/// The registry's timeout of five seconds, less an allowance for a fast clock.
+const STALE_READ_WAIT_MS: u64 = 4500;

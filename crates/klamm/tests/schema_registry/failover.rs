@@ -57,6 +57,8 @@ fn the_reads_of_a_deserializer_need_no_quorum() {
         "/schemas/ids/2?subject=orders-value",
         "/contexts/:.:/schemas/ids/2?subject=copy-value",
         "/subjects/common/versions/1?deleted=true",
+        "/subjects/common/versions/latest",
+        "/schemas/ids/2?subject=copy-value",
     ] {
         assert_eq!(api.get(path).0, 200, "{path}");
     }

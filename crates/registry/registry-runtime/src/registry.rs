@@ -152,7 +152,11 @@ impl Service {
         if self.store.has_last_copy() && request.operation() == "ExportSchemas" {
             return Ok(self.store.decide(call).await.response);
         }
-        self.barrier.pass().await?;
+        match self.barrier.pass().await {
+            Ok(_) => {}
+            Err(error) if error.is_transient() => return self.read_after_timeout(call).await.ok_or(error),
+            Err(error) => return Err(error),
+        }
         let tail = self.store.tail()?;
         let decision = self.store.decide(call).await;
         let response = if decision.records.is_empty() {
@@ -183,6 +187,21 @@ impl Service {
             return None;
         }
         self.store.metrics.unproven_reads.add((!is_proven).into());
+        Some(decision.response)
+    }
+
+    /// Serves the other reads of a deserializer from an outdated state. They first wait for the barrier, so that a leader
+    /// change does not hide an acknowledged write. With several contexts, an inferred one could select the wrong schema.
+    async fn read_after_timeout(&self, call: &Arc<Call>) -> Option<Response> {
+        if !call.request.accepts_stale_state_after_timeout() || self.store.read(|replay| replay.tail.load_count == 0) {
+            return None;
+        }
+        let decision = self.store.decide(call).await;
+        let is_ambiguous = decision.is_context_inferred && self.store.read(|replay| replay.state.has_other_contexts());
+        if decision.response.status != 200 || is_ambiguous {
+            return None;
+        }
+        self.store.metrics.unproven_reads.add(1);
         Some(decision.response)
     }
 }

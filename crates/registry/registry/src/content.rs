@@ -128,6 +128,11 @@ impl Metadata {
     }
 }
 
+pub(crate) fn has_rules(rule_set: &Value) -> bool {
+    let mut lists = RULE_LISTS.iter().filter_map(|list| rule_set.get(list)?.as_array());
+    lists.any(|rules| !rules.is_empty())
+}
+
 fn trimmed_lines(text: &str) -> impl Iterator<Item = &str> {
     text.lines().map(str::trim).filter(|line| !line.is_empty())
 }

@@ -157,7 +157,7 @@ fn a_subject_belongs_to_a_topic_if_it_ends_with_the_name_of_its_record() {
 }
 
 #[test]
-fn another_context_does_not_bypass_a_read_only_subject() {
+fn another_context_does_not_bypass_the_mode_or_the_compatibility_of_a_subject() {
     struct Producer;
     impl Access for Producer {
         fn can_read(&self, _: &str) -> bool {
@@ -197,6 +197,19 @@ fn another_context_does_not_bypass_a_read_only_subject() {
         assert_eq!(body["error_code"].as_i64(), error_code, "{subject}: {body}");
     }
     registry.ok(&registration(":.other:locked", schema()));
+
+    let incompatible = || json!({"schema": r#""int""#});
+    registry.ok(r#"PUT /config/:.configured: {"compatibility":"BACKWARD"}"#);
+    for (subject, error_code) in [
+        (":.third:open", Some(40301)),
+        (":.third:new", None),
+        (":.writable:open", None),
+        (":.configured:open", None),
+    ] {
+        let body = registry.call_as(&Producer, &registration(subject, incompatible()));
+        assert_eq!(body["error_code"].as_i64(), error_code, "{subject}: {body}");
+    }
+    registry.ok(&registration(":.third:open", incompatible()));
 }
 
 #[track_caller]

@@ -125,6 +125,16 @@ fn a_request_may_have_metadata_and_rules() {
 }
 
 #[test]
+fn an_import_keeps_its_rules() {
+    let rules = json!({"domainRules": [{"name": "pii", "kind": "TRANSFORM", "mode": "WRITEREAD", "type": "ENCRYPT"}]});
+    let mut registry = Registry::default();
+    registry.ok(r#"PUT /mode/imported {"mode":"IMPORT"}"#);
+    let request = json!({"schema": avro(3), "ruleSet": rules, "id": 7});
+    registry.ok(&registration("imported", request));
+    assert_eq!(registry.ok("GET /schemas/ids/7")["ruleSet"], rules);
+}
+
+#[test]
 fn responses_have_only_confluents_fields() {
     let mut registry = Registry::default();
     registry.register("s", &avro(1));

@@ -199,6 +199,19 @@ fn a_ref_reaches_only_registered_schemas() {
 }
 
 #[test]
+fn the_newer_meta_schemas_are_built_in() {
+    for draft in ["2019-09", "2020-12"] {
+        let address = format!("https://json-schema.org/draft/{draft}/schema");
+        for dialect in [address.as_str(), "http://json-schema.org/draft-07/schema#"] {
+            let schema = load(&json!({"$schema": dialect, "properties": {"a": {"$ref": address}}}));
+            let nested = |length: Value| json!({"a": {"properties": {"b": {"minLength": length}}}});
+            assert_eq!(validate(&schema, nested(json!(1))), Ok(()), "{draft}");
+            assert!(validate(&schema, nested(json!("1"))).is_err(), "{draft}");
+        }
+    }
+}
+
+#[test]
 fn a_recursive_ref_needs_a_fixed_target() {
     let mut schema = json!({"$recursiveAnchor": true, "type": "array", "items": {"$recursiveRef": "#"}});
     schema["$schema"] = "https://json-schema.org/draft/2019-09/schema".into();

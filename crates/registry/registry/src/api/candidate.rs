@@ -10,7 +10,7 @@ use klamm_schema::{Guid, Schema, SchemaType, Strictness};
 
 use super::Call;
 use super::permissions::can_read_version;
-use crate::content::{Attachments, Content, Metadata, Reference};
+use crate::content::{Attachments, Content, Metadata, Reference, has_rules};
 use crate::error::{ApiError, ApiResult, code};
 use crate::request::SchemaRequest;
 use crate::settings::{Config, Mode};
@@ -129,13 +129,13 @@ impl<'a> Candidate<'a> {
         self.parse().map(|_| None)
     }
 
-    /// Builds the content of a new version. Like Confluent's free server, it drops the request's rules. It keeps those of
-    /// the previous version, because they may make clients encrypt fields.
+    /// Builds the content of a new version. Only an import takes the request's rules. A registration keeps those of the
+    /// previous version, because they may make clients encrypt fields.
     pub(super) fn to_content(&self, version: i32) -> ApiResult<Content> {
         let mut attachments = Attachments {
             references: self.submitted.references().into(),
             metadata: self.metadata.clone().map(Box::new),
-            rule_set: None,
+            rule_set: self.request.rule_set.clone().filter(|rule_set| has_rules(rule_set)),
         };
         if !self.is_import {
             if self.request.version.is_some_and(|version| version != 0)

@@ -21,7 +21,7 @@ pub(super) fn test(call: &Call<'_>, subject: &str, selector: Option<Selector>, r
         Some(Selector::Latest) => call.state.latest(subject),
         None => None,
     };
-    let messages = find_incompatibilities(call, &Candidate::new(call, subject, request)?, only)?;
+    let messages = find_incompatibilities(call, &Candidate::new(call, subject, request)?, subject, only)?;
     if call.query.flag("verbose") {
         return reply(json!({"is_compatible": messages.is_empty(), "messages": messages}));
     }
@@ -30,7 +30,7 @@ pub(super) fn test(call: &Call<'_>, subject: &str, selector: Option<Selector>, r
 
 /// Rejects the registration of an incompatible schema.
 pub(super) fn check(call: &Call<'_>, candidate: &Candidate<'_>) -> ApiResult<()> {
-    let messages = find_incompatibilities(call, candidate, None)?;
+    let messages = find_incompatibilities(call, candidate, candidate.subject, None)?;
     if messages.is_empty() {
         return Ok(());
     }
@@ -43,16 +43,23 @@ pub(super) fn check(call: &Call<'_>, candidate: &Candidate<'_>) -> ApiResult<()>
     Err(ApiError::new(code::INCOMPATIBLE, message))
 }
 
-/// Describes the incompatibilities with the latest version that has any.
+/// Returns whether the compatibility level of another subject accepts the schema.
+pub(super) fn is_compatible_with(call: &Call<'_>, candidate: &Candidate<'_>, subject: &str) -> ApiResult<bool> {
+    Ok(find_incompatibilities(call, candidate, subject, None)?.is_empty())
+}
+
+/// Describes the incompatibilities with the latest version of `subject` that has any.
 fn find_incompatibilities(
     call: &Call<'_>,
     candidate: &Candidate<'_>,
+    subject: &str,
     only: Option<Entry<'_>>,
 ) -> ApiResult<Vec<String>> {
     let (new, _) = candidate.parse()?;
-    let level = candidate.config.level();
+    let config = call.effective_config(subject);
+    let level = config.level();
     let is_in_group = |entry: &Entry<'_>| {
-        candidate.config.compatibility_group.as_ref().is_none_or(|name| {
+        config.compatibility_group.as_ref().is_none_or(|name| {
             let value = candidate
                 .metadata
                 .as_ref()
@@ -60,7 +67,7 @@ fn find_incompatibilities(
             entry.content.property(name) == value.map(String::as_str)
         })
     };
-    let versions = call.state.versions(candidate.subject).rev();
+    let versions = call.state.versions(subject).rev();
     let versions = versions.filter(|entry| entry.is_live() && only.is_none_or(|only| only.number == entry.number));
     let mut budget = Budget::new(REQUEST_STEPS_MAX);
     let mut messages = Vec::new();

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use super::Call;
 use super::candidate::Candidate;
+use super::{Call, compatibility};
 use crate::access::Access;
 use crate::error::{ApiError, ApiResult};
 use crate::request::SubjectOperation;
@@ -92,23 +92,27 @@ pub(super) fn authorize_operation(
     authorize(call, permission, target)
 }
 
-/// Requires the permission to configure a subject for creating it in another context while it is read-only in the default one.
-/// A lookup by ID and unqualified subject searches all contexts, so the subject's consumers would accept the new schema.
-pub(super) fn authorize_namesake(call: &Call<'_>, subject: &str) -> ApiResult<()> {
+/// Requires the permission to configure a subject for creating it in another context, if the default context would reject the
+/// schema. A lookup by ID and unqualified subject searches all contexts, so the subject's consumers would accept it.
+pub(super) fn authorize_namesake(call: &Call<'_>, candidate: &Candidate<'_>) -> ApiResult<()> {
     let state = call.state;
+    let subject = candidate.subject;
     let (_, name) = split_subject(subject);
     let original = state.resolve_alias(name);
-    let bypasses_mode = name != subject
-        && state.latest(subject).is_none()
-        && state.latest(&original).is_some()
-        && state.effective_mode(&original).is_read_only()
-        && !state.has_mode_in_context(subject);
-    if bypasses_mode && !allows(call, Permission::Configure, subject) {
-        return Err(ApiError::denied(format_args!(
-            "create subject '{subject}' while '{name}' is read-only, which needs AlterConfigs on its topic"
-        )));
+    let is_new_namesake = name != subject && state.latest(subject).is_none() && state.latest(&original).is_some();
+    if !is_new_namesake || state.has_mode_in_context(subject) || allows(call, Permission::Configure, subject) {
+        return Ok(());
     }
-    Ok(())
+    let conflict = if state.effective_mode(&original).is_read_only() {
+        format!("while '{name}' is read-only")
+    } else if !state.has_config_in_context(subject) && !compatibility::is_compatible_with(call, candidate, &original)? {
+        format!("with a schema that is incompatible with '{name}'")
+    } else {
+        return Ok(());
+    };
+    Err(ApiError::denied(format_args!(
+        "create subject '{subject}' {conflict}, which needs AlterConfigs on its topic"
+    )))
 }
 
 /// Returns whether the client may read the version's subject, or that of a version that references it at any depth.

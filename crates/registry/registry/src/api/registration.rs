@@ -35,7 +35,7 @@ pub(super) fn register(call: &Call<'_>, subject: &str, request: &SchemaRequest, 
             .reply(call, View::Object);
     }
     call.check_writable(subject)?;
-    permissions::authorize_namesake(call, subject)?;
+    permissions::authorize_namesake(call, &candidate)?;
     let new = match (id, candidate.is_import) {
         (None, false) => prepare_registration(call, &candidate, batch)?,
         (Some(id), true) => prepare_import(call.state, &candidate, id, verbatim)?,

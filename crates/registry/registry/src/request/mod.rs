@@ -93,6 +93,12 @@ impl Request {
         }
     }
 
+    /// Returns whether an outdated state may serve the request once the wait for a current one has timed out.
+    pub fn accepts_stale_state_after_timeout(&self) -> bool {
+        use SubjectOperation::{FindByMetadata, GetVersion};
+        self.accepts_stale_state() || matches!(self.operation, Operation::Subject(_, GetVersion(..) | FindByMetadata))
+    }
+
     /// Returns `false` if the response is the same for every state.
     pub fn needs_state(&self) -> bool {
         !matches!(

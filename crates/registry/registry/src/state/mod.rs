@@ -280,6 +280,18 @@ impl RegistryState {
         lineage(subject).any(|scope| scope != GLOBAL_SCOPE && self.modes.contains_key(&*scope))
     }
 
+    /// Returns whether the subject or its context has a config of its own.
+    pub(crate) fn has_config_in_context(&self, subject: &str) -> bool {
+        lineage(subject).any(|scope| scope != GLOBAL_SCOPE && self.configs.contains_key(&*scope))
+    }
+
+    /// Returns whether a context other than the default one has ever had an ID.
+    pub fn has_other_contexts(&self) -> bool {
+        self.ids
+            .contexts()
+            .any(|context| context != crate::subject::DEFAULT_CONTEXT)
+    }
+
     pub(crate) fn effective_mode(&self, scope: &str) -> Mode {
         lineage(scope)
             .find_map(|scope| self.modes.get(&*scope).copied())

@@ -45,8 +45,9 @@ impl Format for JsonSchema {
         let value = numbers::to_value(&root);
         // The first references have the lowest precedence, so a registered copy replaces the built-in one.
         let built_in = meta_schemas::find_referenced(referenced.iter().map(|(_, value)| value).chain([&value]));
-        for (address, schema) in built_in {
-            referenced.insert(0, (address, schema));
+        let (addresses, schemas): (Vec<String>, Vec<_>) = built_in.into_iter().unzip();
+        for (address, schema) in addresses.iter().zip(schemas) {
+            referenced.insert(0, (address.as_str(), schema));
         }
         Ok(Self {
             graph: loader::load(&Documents::index(&value, &referenced)?, strictness)?,
