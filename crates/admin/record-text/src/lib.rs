@@ -2,6 +2,7 @@
 //!
 //! [`TopicFormats`] finds the keys and values that can be decoded, [`RecordFilter`] selects records, and [`write_json_record`]
 //! and [`JsonRecord`] convert them to JSON and back without loss. The caller looks up schemas, so this crate does no I/O.
+//! [`units`] converts the durations and sizes of configs.
 
 mod condition;
 mod decoding;
@@ -14,6 +15,7 @@ mod json_text;
 mod plain_text;
 mod raw_protobuf;
 mod record_view;
+pub mod units;
 
 pub use decoding::{DecodedPayload, EncodedPayload, SchemaLink, TopicFormats};
 pub use filter::{RecordFilter, SearchScope, parse_partitions};

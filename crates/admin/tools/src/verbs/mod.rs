@@ -15,10 +15,10 @@ mod seek;
 mod session;
 pub(crate) mod time;
 mod topic;
-mod units;
 mod user;
 
 use clap::{Args, Parser, Subcommand};
+use klamm_record_text::units;
 
 pub(crate) use self::session::Session;
 use crate::connection::{ConnectionArgs, is_kafka_script};

@@ -23,7 +23,7 @@ pub(super) struct SeekArgs {
     #[arg(long, value_name = "TIME", group = "position", allow_hyphen_values = true)]
     to: Option<String>,
     /// Move back by a duration, such as 1h, from the group's next record; never skips records
-    #[arg(long, value_name = "DURATION", group = "position", value_parser = time::parse_duration_ms)]
+    #[arg(long, value_name = "DURATION", group = "position", value_parser = klamm_record_text::units::parse_duration_ms)]
     rewind: Option<i64>,
     /// Move to an offset
     #[arg(long, group = "position", allow_negative_numbers = true)]

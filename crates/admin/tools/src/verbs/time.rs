@@ -1,8 +1,9 @@
 //! Parses the times and durations of the verbs.
 
+use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
-use jiff::{Span, SpanRelativeTo, Timestamp};
+use klamm_record_text::units::parse_duration_ms;
 
 use crate::failure::{Failure, failure};
 
@@ -28,15 +29,6 @@ pub(crate) fn parse_instant(text: &str, now_ms: i64) -> Result<i64, Failure> {
     instant.map(|ms| ms.max(0)).ok_or_else(|| {
         failure!("{text:?} is not a time. Use a duration before now (15m, 1h30m, 2d), a date (2027-01-03, 2027-01-03T08:00+01:00) or epoch milliseconds.")
     })
-}
-
-/// Parses a duration into the past, so `1h`, `-1h` and `1h ago` are equal.
-pub(super) fn parse_duration_ms(text: &str) -> Result<i64, String> {
-    // The library would read a time of day, such as 08:00:00, as a duration.
-    let span = text.parse::<Span>().ok().filter(|_| !text.contains([':', '+']));
-    let duration = span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()).ok());
-    let ms = duration.and_then(|duration| i64::try_from(duration.as_millis().abs()).ok());
-    ms.ok_or_else(|| "expected a duration such as 15m, 1h30m or 2d".to_owned())
 }
 
 const EPOCH_MS_DIGITS: usize = 13;

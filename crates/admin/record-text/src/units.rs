@@ -1,9 +1,9 @@
 //! Converts config values with units, such as `7d` and `10GiB`, to the plain numbers that brokers accept.
 
-use super::time::parse_duration_ms;
+use jiff::{Span, SpanRelativeTo};
 
 /// Returns a config's value without its unit. The name of the key determines whether it is a duration or a size.
-pub(super) fn to_plain_value(key: &str, value: &str) -> Result<String, String> {
+pub fn to_plain_value(key: &str, value: &str) -> Result<String, String> {
     let (number, expected) = match key.rsplit('.').next() {
         _ if value.is_empty() || value.parse::<i64>().is_ok() => return Ok(value.to_owned()),
         Some("ms") => {
@@ -20,7 +20,7 @@ pub(super) fn to_plain_value(key: &str, value: &str) -> Result<String, String> {
 }
 
 /// Formats a config's number with the largest unit that divides it.
-pub(super) fn format_value(key: &str, number: i64) -> String {
+pub fn format_value(key: &str, number: i64) -> String {
     let units: &[_] = if key.rsplit('.').next() == Some("ms") {
         &DURATION_UNITS
     } else {
@@ -31,6 +31,15 @@ pub(super) fn format_value(key: &str, number: i64) -> String {
         Some((unit, size)) if number > 0 => format!("{}{unit}", number / size),
         _ => number.to_string(),
     }
+}
+
+/// Parses a duration into the past, so `1h`, `-1h` and `1h ago` are equal.
+pub fn parse_duration_ms(text: &str) -> Result<i64, String> {
+    // The library would read a time of day, such as 08:00:00, as a duration.
+    let span = text.parse::<Span>().ok().filter(|_| !text.contains([':', '+']));
+    let duration = span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()).ok());
+    let ms = duration.and_then(|duration| i64::try_from(duration.as_millis().abs()).ok());
+    ms.ok_or_else(|| "expected a duration such as 15m, 1h30m or 2d".to_owned())
 }
 
 fn parse_bytes(text: &str) -> Option<i64> {
