@@ -81,20 +81,21 @@ impl<'a> RecordDecoder<'a> {
         Some(Ok(encoded))
     }
 
-    /// Applies a filter, after decoding the parts that it reads.
+    /// Applies a filter, after decoding the parts that it reads. Fails if the filter cannot match the type of a field.
     pub(crate) async fn matches(
         &mut self,
         filter: &RecordFilter,
         record: &mut RecordView<'_>,
         undecoded: &mut UndecodedPayloads,
-    ) -> bool {
+    ) -> Result<bool, String> {
         if filter.reads(RecordPart::Key) {
             self.decode_part(record, RecordPart::Key, undecoded).await;
         }
         if filter.reads(RecordPart::Value) && filter.accepts_key(&record.key) {
             self.decode_part(record, RecordPart::Value, undecoded).await;
         }
-        filter.matches(record)
+        filter.check_types(record)?;
+        Ok(filter.matches(record))
     }
 
     /// Adds the decoded form of a key or value to `record`, or counts the failure.

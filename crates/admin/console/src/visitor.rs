@@ -134,11 +134,15 @@ impl Visitor {
             return Ok(());
         };
         denied.record_denial();
+        Err(self.subject_denial(subject))
+    }
+
+    pub(crate) fn subject_denial(&self, subject: &str) -> Failure {
         let user = self.user.as_deref().unwrap_or_default();
         let topic = topic_of_subject(subject);
         let reason =
             format!("User:{user} needs the Read or Write permission on topic {topic} to read subject {subject}.");
-        Err(Failure::new(StatusCode::FORBIDDEN, reason))
+        Failure::new(StatusCode::FORBIDDEN, reason)
     }
 
     /// Returns whether the visitor may see the brokers' addresses. Metadata returns only the listener that a client uses, and

@@ -101,7 +101,9 @@ impl RecordFilter {
 
     /// Returns `false` if the exact key excludes a record, whose value then needs no decoding.
     pub fn accepts_key(&self, key: &Field<'_>) -> bool {
-        self.keys.is_empty() || self.matches_key(key.bytes, key.decoded.as_ref().map(|decoded| &decoded.content[..]))
+        self.keys.is_empty()
+            || self.matches_key(key.bytes, key.decoded.as_ref().map(|decoded| &decoded.content[..]))
+            || self.matches_key(None, key.dated_content())
     }
 
     fn searches(&self, scope: SearchScope) -> bool {

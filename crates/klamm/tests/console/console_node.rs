@@ -107,7 +107,7 @@ impl HttpResponse {
             .unwrap_or_default()
     }
 
-    /// Returns the text of each cell, row by row, for all tables on the page.
+    /// Returns the text of each cell, row by row, for all tables on the page. A row that expands is read collapsed.
     pub(crate) fn rows(&self) -> Vec<Vec<String>> {
         let without_tags = |cell: &str| {
             let pieces = cell
@@ -121,7 +121,7 @@ impl HttpResponse {
                 .unwrap()
                 .split("<td")
                 .skip(1)
-                .map(without_tags)
+                .map(|cell| without_tags(cell.split("</summary>").next().unwrap()))
                 .collect::<Vec<_>>()
         };
         self.text()

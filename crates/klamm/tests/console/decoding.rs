@@ -56,7 +56,7 @@ fn records_of_confluents_serializers_are_decoded_and_searched() {
     });
     list.check(200, &[
         "'invoice-4711' Avro",
-        "{'id': 4711, 'customer': 'Zoë', 'total': '-19.90', 'state': 'PAID', 'issued': 1772323200000, \
+        "{'id': 4711, 'customer': 'Zoë', 'total': '-19.90', 'state': 'PAID', 'issued': '2026-03-01T00:00:00Z', \
          'address': {'city': 'Graz', 'zip': 8010}, 'weights': [0.1, 2.5], 'labels': {'gift': true}, 'checksum': 'AAH/', \
          'replaces': null} Avro",
         "{'id': 4712, 'customer': '&lt;img src=x onerror=\\'alert(1)\\'&gt;",

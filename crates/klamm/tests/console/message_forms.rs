@@ -110,9 +110,13 @@ fn an_edited_binary_header_remains_binary() {
 
 #[test]
 fn the_topic_of_the_schemas_is_read_only() {
-    let console = ConsoleNode::start("");
+    let console = ConsoleNode::start("klamm.schema.registry.topic=renamed");
     console.produce([record("t", 0, now(), "k", "v")]);
     for (path, form) in [
+        ("/topics/t/messages/0/0/resend", "topic=renamed"),
+        ("/topics/renamed/configs", "key=cleanup.policy&value=delete"),
+        ("/topics/renamed/delete", "name=renamed"),
+        ("/new-topic", "name=renamed"),
         ("/topics/t/messages/0/0/resend", "topic=_schemas"),
         ("/topics/_schemas/delete", "name=_schemas"),
         ("/topics/_schemas/extend", "count=2"),
@@ -141,4 +145,60 @@ fn an_edited_value_is_encoded_with_its_subject() {
         console.run("consume t -e --value-format hex"),
         "00000000012a\n00000000012a\n00000000012c\n"
     );
+}
+
+#[test]
+fn an_edited_header_keeps_the_colon_in_its_name_and_its_line_breaks() {
+    let console = ConsoleNode::start("");
+    console.produce([ProducerRecord {
+        headers: vec![("dlq:trace".into(), Some("Error: a\n\tat C:\\new".into()))],
+        ..record("t", 0, now(), "k", "v")
+    }]);
+    let path = "/topics/t/messages/0/0/resend";
+    console.get(path).check(200, &["'dlq:trace': Error: a\n| \tat C:\\new"]);
+    let form = "topic=t&key=k&value=v&headers=%22dlq:trace%22:+Error:+b%0D%0A|+%09at+C:\\new";
+    console.post(path, "", form).check(303, &[]);
+    let last = console.run("consume t --tail 1 --json");
+    let expected = r#"[{"key":"dlq:trace","value":"Error: b\n\tat C:\\new"}]"#;
+    assert!(last.contains(expected), "{last}");
+}
+
+#[test]
+fn json_is_edited_indented_and_stored_on_one_line() {
+    let console = ConsoleNode::start("");
+    console.produce([record("t", 0, now(), "k", r#"{"a" : 1.50}"#)]);
+    let path = "/topics/t/messages/0/0/resend";
+    console.get(path).check(200, &["{\n  'a': 1.50\n}"]);
+    for (number, expected) in [("1.50", r#"{"a" : 1.50}"#), ("2.50", r#"{"a":2.50}"#)] {
+        let form = format!("topic=t&key=k&value={{%0D%0A++%22a%22:+{number}%0D%0A}}");
+        console.post(path, "", &form).check(303, &[]);
+        assert_eq!(console.run("consume t --tail 1").trim_end(), expected);
+    }
+}
+
+#[test]
+fn an_avro_value_has_its_own_size_and_its_dates_are_dates() {
+    let console = ConsoleNode::start(&format!("klamm.schema.registry.listeners=:{}", reserve_port_pair()));
+    let file = console.dir.path().join("schema");
+    let schema = r#"{"type":"record","name":"R","fields":[{"name":"on","type":{"type":"int","logicalType":"date"}}]}"#;
+    std::fs::write(&file, schema).unwrap();
+    let arguments = ["t", "--schema", file.to_str().unwrap()];
+    success_output(&console.cluster.tool("produce", "", &arguments, r#"{"on":1}"#));
+    for page in ["", "/0/0"] {
+        let page = console.get(&format!("/topics/t/messages{page}"));
+        page.check(200, &["Avro, 6 B", "'on': '1970-01-02'"]);
+        assert!(!page.plain_text().contains("JSON, "));
+    }
+    let path = "/topics/t/messages/0/0/resend";
+    console.get(path).check(200, &["{\n  'on': '1970-01-02'\n}"]);
+    console
+        .post(path, "", r#"topic=t&value_subject=t-value&value={"on":"2027-01-03"}"#)
+        .check(303, &[]);
+    let found = console.get("/topics/t/messages?filter=value.on%3E2027-01-01").rows();
+    assert!(found.len() == 1 && found[0][4].contains("2027-01-03"), "{found:?}");
+    for page in ["", "/download"] {
+        console
+            .get(&format!("/topics/t/messages{page}?filter=value.on%3E%22yesterday%22"))
+            .check(400, &["The filter cannot match"]);
+    }
 }

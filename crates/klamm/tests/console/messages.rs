@@ -247,3 +247,21 @@ fn offsets_for_which_the_leader_returns_no_records_are_reported() {
     page.check(200, &["returned no records for offsets 3 to 9"]);
     assert_eq!(page.rows().len(), 3);
 }
+
+#[test]
+fn a_row_expands_to_indented_json_and_whole_headers() {
+    let console = ConsoleNode::start("");
+    let trace = format!("<b>Error\n{}Caused by: x", "\tat shop.Till.run\n".repeat(40));
+    let value = format!(r#"{{"note":"{}","last":[1]}}"#, "x".repeat(1000));
+    console.produce([ProducerRecord {
+        headers: vec![("trace".into(), Some(trace.clone().into()))],
+        ..record("t", 0, now(), "k", value)
+    }]);
+    let page = console.get("/topics/t/messages");
+    let escaped = trace.replace("<b>", "&lt;b&gt;");
+    page.check(200, &["\n  'last': [\n    1\n  ]\n}", &escaped]);
+    assert!(page.rows()[0][4].ends_with("x… JSON, 1 KiB 1 header"));
+    let text = page.text();
+    let (unfolded, _) = text.split_once("<details").unwrap();
+    assert_eq!(unfolded.matches("<label").count(), 1);
+}

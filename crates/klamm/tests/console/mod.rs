@@ -18,6 +18,7 @@ mod security_forms;
 mod single_sign_on;
 mod site;
 mod tiering;
+mod topics;
 
 pub(crate) use console_node::{ConsoleNode, eventually, http_request, now, record};
 pub(crate) use identity_providers::Recipe;

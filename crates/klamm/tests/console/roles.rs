@@ -240,7 +240,7 @@ fn a_limited_user_sees_no_configs_addresses_or_sizes_without_the_permission() {
     });
     assert_eq!(carol.get("/").rows()[0][2..6], ["–", "–", "1", "1"]);
     assert!(!carol.get("/brokers/1").text().contains("127.0.0.1"));
-    assert_eq!(carol.get("/topics").rows()[0][2..5], ["–"; 3]);
+    assert_eq!(carol.get("/topics").rows()[0][3..6], ["–"; 3]);
     let denied = [
         "/topics/hidden-topic/extend",
         "/topics/hidden-topic/delete",

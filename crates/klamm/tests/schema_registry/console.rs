@@ -179,6 +179,28 @@ fn a_limited_user_sees_only_the_schemas_of_permitted_topics() {
 }
 
 #[test]
+fn a_limited_user_opens_references_and_subjects_with_a_lowercase_record_name() {
+    let (console, api) = start(&format!("{LIMITED_USER}klamm.schema.registry.authentication=optional"));
+    api.put("/config", &json!({"compatibility": "NONE"}));
+    api.register("address", "AVRO", &avro("geo.Address", "zip", "int"));
+    api.register("address", "AVRO", &avro("geo.Address", "canary", "int"));
+    register_customer(&api, "t-value");
+    let created = api.register("sales-shop.created", "AVRO", &avro("shop.created", "cents", "int"));
+    console.run("acls --add --allow-principal User:carol --operation Read --topic sales");
+    let carol = log_in_limited_user(&console);
+    let customer = carol.get("/subject?name=t-value").text();
+    assert!(customer.contains("href=\"/subject?name=address&amp;version=1\""));
+    carol.get("/subject?name=address&version=1").check(200, &["zip"]);
+    for page in ["?name=address&version=2", "/changes?name=address&from=1&version=2"] {
+        carol.get(&format!("/subject{page}")).check(403, &[]);
+    }
+    let found = carol.get(&format!("/schema?id={created}&name=sales-value"));
+    found.check(303, &[]);
+    carol.get(found.header("location")).check(200, &["cents"]);
+    carol.get("/subjects").check(200, &["sales-shop.created"]);
+}
+
+#[test]
 fn the_subjects_of_an_external_registry_are_paged_and_filtered() {
     let registry = SchemaRegistry::start();
     let subjects = (0..100_000).map(|number| format!("t{number:05}-value"));

@@ -66,6 +66,8 @@ pub(crate) struct RecordLimits {
     pub(crate) key_bytes: usize,
     /// The maximum number of bytes kept of each header name and header value.
     pub(crate) header_bytes: usize,
+    /// The number of header bytes after which only [`SHORT_HEADER_BYTES`] of each further name and value are kept.
+    pub(crate) all_headers_bytes: usize,
     pub(crate) headers: usize,
 }
 
@@ -74,6 +76,7 @@ impl RecordLimits {
         value_bytes: usize::MAX,
         key_bytes: usize::MAX,
         header_bytes: usize::MAX,
+        all_headers_bytes: usize::MAX,
         headers: 10_000,
     };
 }
@@ -105,12 +108,17 @@ impl Message {
             };
             return self;
         }
-        let truncate = |bytes: &[u8]| Payload::new(bytes, limits.header_bytes);
+        let mut bytes_left = limits.all_headers_bytes;
+        let mut truncate = |bytes: &[u8]| {
+            let payload = Payload::new(bytes, limits.header_bytes.min(bytes_left.max(SHORT_HEADER_BYTES)));
+            bytes_left = bytes_left.saturating_sub(payload.bytes.len());
+            payload
+        };
         self.key = record.key.map(|bytes| Payload::new(bytes, limits.key_bytes));
         self.value = record.value.map(|bytes| Payload::new(bytes, limits.value_bytes));
         let headers = record.headers.iter().take(limits.headers);
         self.headers = headers
-            .map(|header| (truncate(header.key), header.value.map(truncate)))
+            .map(|header| (truncate(header.key), header.value.map(&mut truncate)))
             .collect();
         self.headers_count = record.headers.len();
         self
@@ -153,9 +161,14 @@ impl Message {
 
     /// Returns the memory of the message, without its decoded forms.
     pub(crate) fn size_bytes(&self) -> usize {
+        size_of::<Self>() + size_of_val(&self.headers[..]) + self.payload_bytes()
+    }
+
+    /// Returns the number of bytes that were kept of the key, value and headers.
+    pub(super) fn payload_bytes(&self) -> usize {
         let headers = self.headers.iter().flat_map(|(key, value)| [Some(key), value.as_ref()]);
         let payloads = headers.chain([self.key.as_ref(), self.value.as_ref()]).flatten();
-        size_of::<Self>() + size_of_val(&self.headers[..]) + payloads.map(|payload| payload.bytes.len()).sum::<usize>()
+        payloads.map(|payload| payload.bytes.len()).sum()
     }
 
     /// Decodes the key and the value, and keeps as much of the result as `limits` allow.
@@ -169,7 +182,7 @@ impl Message {
                     format: decoded.format,
                     origin: decoded.origin,
                     schema: decoded.schema,
-                    content: Payload::new(&decoded.content, bytes_max),
+                    content: Payload::new(decoded.dated_content.as_ref().unwrap_or(&decoded.content), bytes_max),
                 });
             }
         }
@@ -197,3 +210,5 @@ impl Payload {
         self.bytes.len() < self.len
     }
 }
+
+const SHORT_HEADER_BYTES: usize = 100;

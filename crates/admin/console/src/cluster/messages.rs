@@ -51,12 +51,14 @@ struct Reader<'a> {
     limits: RecordLimits,
     is_backward: bool,
     bytes_left: usize,
-    /// The budget for the keys and values that are kept whole until they are decoded.
+    /// The budget for the bytes that are kept of messages. Keys and values are kept whole until they are decoded.
     encoded_bytes_left: usize,
     deadline: Monotonic,
     records_read: u64,
     /// The offsets for which a leader has returned no records.
     unread: ByPartition<std::ops::Range<i64>>,
+    /// The reason why the filter cannot match, which ends the search.
+    filter_error: Option<String>,
 }
 
 struct Cursor {
@@ -109,6 +111,9 @@ impl Cluster {
                 Some(message) => page.messages.push(message),
                 None => break,
             }
+        }
+        if let Some(reason) = reader.filter_error.take() {
+            return Err(Failure::invalid(reason));
         }
         let resume_offsets = cursors
             .iter()
@@ -309,6 +314,7 @@ impl<'a> Reader<'a> {
             deadline: cluster.io.clock.monotonic().plus(search.time_limit),
             records_read: 0,
             unread: ByPartition::new(),
+            filter_error: None,
         }
     }
 
@@ -324,7 +330,10 @@ impl<'a> Reader<'a> {
     }
 
     fn is_exhausted(&self) -> bool {
-        self.bytes_left == 0 || self.encoded_bytes_left == 0 || self.cluster.io.clock.monotonic() >= self.deadline
+        self.filter_error.is_some()
+            || self.bytes_left == 0
+            || self.encoded_bytes_left == 0
+            || self.cluster.io.clock.monotonic() >= self.deadline
     }
 
     /// Reads the cursor's next window of offsets, and buffers at most one page of messages from that window.
@@ -466,6 +475,17 @@ impl<'a> Reader<'a> {
         config.get(keys::topic::REMOTE_STORAGE_ENABLE)
     }
 
+    async fn matches(&mut self, record: &mut RecordView<'_>) -> bool {
+        let result = self
+            .decoder
+            .matches(&self.search.filter, record, &mut self.undecoded)
+            .await;
+        result.unwrap_or_else(|reason| {
+            self.filter_error = Some(reason);
+            false
+        })
+    }
+
     /// Keeps at most one page of a batch's records: the last records when reading backward, and the first records when
     /// reading forward. `range` must not start before the batch.
     async fn collect_batch(
@@ -507,19 +527,13 @@ impl<'a> Reader<'a> {
                     break;
                 }
                 let mut view = RecordView::new(&topic.name, partition, &record);
-                if search.filter.matches_everything()
-                    || !batch.is_control()
-                        && self
-                            .decoder
-                            .matches(&search.filter, &mut view, &mut self.undecoded)
-                            .await
-                {
+                if search.filter.matches_everything() || !batch.is_control() && self.matches(&mut view).await {
                     let message = Message::from_batch(partition, record.offset.0, batch, kind.clone());
                     let mut message = message.with_record(&record, batch.is_control(), self.limits);
                     let kept_bytes = if search.is_download {
                         message.size_bytes()
                     } else {
-                        message.keep_encoded(&view, &self.decoder)
+                        message.keep_encoded(&view, &self.decoder).max(message.payload_bytes())
                     };
                     self.encoded_bytes_left = self.encoded_bytes_left.saturating_sub(kept_bytes);
                     keep(message);
@@ -540,10 +554,11 @@ impl<'a> Reader<'a> {
 
 pub(crate) const PAGE_PARTITIONS_MAX: usize = 200;
 const LIST_LIMITS: RecordLimits = RecordLimits {
-    value_bytes: 400,
+    value_bytes: 4 << 10,
     key_bytes: 160,
-    header_bytes: 100,
-    headers: 4,
+    header_bytes: 2 << 10,
+    all_headers_bytes: 4 << 10,
+    headers: 20,
 };
 /// The maximum bytes fetched or decompressed for one page.
 const PAGE_BYTES_MAX: usize = 64 << 20;

@@ -19,6 +19,7 @@ pub(crate) mod metadata_check;
 pub(crate) mod mirrors;
 pub(crate) mod offsets;
 pub(crate) mod quorum;
+pub(crate) mod record_counts;
 pub(crate) mod schema_changes;
 pub(crate) mod schemas;
 pub(crate) mod search;
@@ -32,7 +33,7 @@ use std::time::Duration;
 
 use klamm_channels::BrokerChannels;
 use klamm_client::{Admin, ClientSecurity, ConnectionConfig, SingleBroker, UnknownView};
-use klamm_config::{NodeConfig, TopicConfig, keys};
+use klamm_config::{NodeConfig, Overrides, TopicConfig, keys};
 use klamm_io::{Io, NetworkThreads, TaskKind};
 use klamm_metadata::{ConfigResource, TopicImage};
 use klamm_mirror::{HISTORY_TOPIC, StoredState};
@@ -78,6 +79,7 @@ pub(crate) struct Surveys {
     pub(crate) quorum: Arc<Survey<Result<quorum::Quorum, Failure>>>,
     pub(crate) metadata: Arc<Survey<Result<(), UnknownView>>>,
     pub(crate) disks: Arc<Survey<disks::Disks>>,
+    pub(crate) record_counts: Arc<Survey<record_counts::RecordCounts>>,
     pub(crate) traffic: Arc<Survey<traffic::Traffic>>,
     pub(crate) lags: Arc<Survey<lags::Lags>>,
     pub(crate) balance: Arc<Survey<balance::Balance>>,
@@ -86,14 +88,22 @@ pub(crate) struct Surveys {
 
 impl Surveys {
     pub(crate) fn start(cluster: &Cluster, threads: &NetworkThreads) -> Self {
-        let [for_quorum, for_metadata, for_disks, for_traffic, for_lags, for_mirrors] =
-            [(); 6].map(|()| cluster.with_own_connections(CONSOLE_CLIENT, READ_TIMEOUT));
+        let [
+            for_quorum,
+            for_metadata,
+            for_disks,
+            for_counts,
+            for_traffic,
+            for_lags,
+            for_mirrors,
+        ] = [(); 7].map(|()| cluster.with_own_connections(CONSOLE_CLIENT, READ_TIMEOUT));
         let io = &cluster.io;
         let reuse_min = Duration::from_millis(500);
         let surveys = Self {
             quorum: Survey::new(io, reuse_min, move |_| quorum::query(for_quorum.clone())),
             metadata: Survey::new(io, reuse_min, move |_| metadata_check::query(for_metadata.clone())),
             disks: Survey::new(io, reuse_min, move |_| disks::query(for_disks.clone())),
+            record_counts: Survey::new(io, reuse_min, move |_| record_counts::query(for_counts.clone())),
             traffic: Survey::new(io, Duration::ZERO, move |_| traffic::query(for_traffic.clone())),
             lags: Survey::new(io, reuse_min, move |previous| lags::query(for_lags.clone(), previous)),
             balance: balance::survey(cluster),
@@ -192,6 +202,12 @@ impl Cluster {
         self.registry.is_some()
     }
 
+    /// Returns whether the console must check a visitor's access to a subject. The node's own registry checks it itself, with
+    /// rules that depend on the schemas, but an external registry receives only the console's credentials.
+    pub(crate) fn guards_subjects(&self) -> bool {
+        self.registry.as_deref().is_none_or(SchemaRegistry::is_external)
+    }
+
     pub(crate) fn mirror_state(&self) -> Arc<StoredState> {
         let mut reader = self.mirror_state.lock();
         reader.update(&self.published().image);
@@ -230,13 +246,30 @@ impl Cluster {
         topic.ok_or_else(|| Failure::not_found(format!("Topic {name} does not exist.")))
     }
 
+    /// Returns whether only brokers or a schema registry write to the topic. The console does not change such topics, because
+    /// coordinators would lose their state, the registry its schemas, and tiered topics their remote segments.
+    pub(crate) fn is_internal(&self, topic: &str) -> bool {
+        let others = [
+            AUDIT_TOPIC,
+            HISTORY_TOPIC,
+            klamm_registry::TOPIC,
+            "__remote_log_metadata",
+        ];
+        INTERNAL_TOPICS.contains(&topic)
+            || others.contains(&topic)
+            || topic == self.config().get(keys::KLAMM_SCHEMA_REGISTRY_TOPIC)
+    }
+
     /// Returns a topic's configuration, resolved with this broker's defaults.
     pub(crate) fn topic_config(&self, name: &str) -> TopicConfig {
+        TopicConfig::resolve_lenient(&self.topic_overrides(name), &self.config()).0
+    }
+
+    pub(crate) fn topic_overrides(&self, name: &str) -> Overrides {
         let published = self.published();
         let resource = ConfigResource::topic(name);
         let configs = published.image.configs.for_resource(&resource);
-        let overrides = configs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
-        TopicConfig::resolve_lenient(&overrides, &self.config()).0
+        configs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
     }
 
     pub(crate) async fn read_candidate_logs(&self, previews: &mut [klamm_lifecycle::ElectionPreview]) {
@@ -275,18 +308,6 @@ impl Cluster {
     fn admin_for(&self, broker: NodeId) -> BrokerAdmin<'_> {
         Admin::for_broker(&self.brokers, broker.0, TIMEOUT_MS)
     }
-}
-
-/// Returns whether only brokers or a schema registry write to the topic. The console does not change such topics, because
-/// coordinators would lose their state, the registry its schemas, and tiered topics their remote segments.
-pub(crate) fn is_internal(topic: &str) -> bool {
-    let others = [
-        AUDIT_TOPIC,
-        HISTORY_TOPIC,
-        klamm_registry::TOPIC,
-        "__remote_log_metadata",
-    ];
-    INTERNAL_TOPICS.contains(&topic) || others.contains(&topic)
 }
 
 fn channels(

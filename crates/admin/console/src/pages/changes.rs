@@ -6,9 +6,9 @@ use klamm_types::Timestamp;
 use maud::{Markup, html};
 
 use super::{FieldList, Page, PageResult, Section, Tab, TabbedPage, Visit, field, overview, select_field};
+use crate::cluster::Cluster;
 use crate::cluster::changes::{Change, TOPIC, with_requesters};
 use crate::cluster::history::ChangeFilter;
-use crate::cluster::is_internal;
 use crate::console::Console;
 use crate::failure::Failure;
 use crate::render::{Name, name, parse_time, table, time, topic_link, url};
@@ -128,7 +128,7 @@ async fn listing(console: &Console, visitor: &Visitor, changes: Vec<Change>, emp
                     @else if change.kind == "broker" { "defaults" }
                 }
                 td.prose { (Name(&change.sentence, 1000)) }
-                td.prose { (requester_list(change, request)) }
+                td.prose { (requester_list(&console.cluster, change, request)) }
             }
         }
     };
@@ -143,7 +143,7 @@ async fn listing(console: &Console, visitor: &Visitor, changes: Vec<Change>, emp
 }
 
 /// Renders the requesters of a change. The principal is always shown, because a client can choose any client ID.
-fn requester_list(change: &Change, requesters: &[&RecentChange]) -> Markup {
+fn requester_list(cluster: &Cluster, change: &Change, requesters: &[&RecentChange]) -> Markup {
     html! {
         @for (index, request) in requesters.iter().enumerate() {
             div { @if index > 0 { "or " } (name(&request.principal)) }
@@ -151,7 +151,7 @@ fn requester_list(change: &Change, requesters: &[&RecentChange]) -> Markup {
         }
         @if requesters.is_empty() {
             span.faint {
-                @if change.is_automatic { "the controller" } @else if is_internal(&change.name) { "a broker" } @else { "unknown" }
+                @if change.is_automatic { "the controller" } @else if cluster.is_internal(&change.name) { "a broker" } @else { "unknown" }
             }
         }
     }

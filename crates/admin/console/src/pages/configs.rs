@@ -2,17 +2,20 @@
 //! default and description. The keys can be searched by name, value and description.
 
 use axum::extract::{Form, Path, Query};
+use axum::http::StatusCode;
+use axum::response::IntoResponse;
 use klamm_config::{ConfigSource, DefaultValue, Scope, hide_secrets};
 use klamm_metadata::{ConfigResource, ResourceType, TopicImage};
 use klamm_protocol::messages::describe_configs_response::DescribeConfigsResourceResult as Entry;
+use klamm_record_text::units;
 use maud::{Markup, html};
 use serde::Deserialize;
 
 use super::{
-    FormResult, Page, PageResult, Visit, broker, confirmation, field, finish_form, group, select_field, topic,
-    topic_forms,
+    FormResult, Page, PageResult, Visit, broker, config_confirmation, confirmation, field, finish_form, group,
+    select_field, topic, topic_forms,
 };
-use crate::cluster::is_internal;
+use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::render::{Name, bytes, duration, name, table, topic_url};
 use crate::visitor::{Permission, Visitor};
@@ -24,6 +27,8 @@ pub(crate) struct Setting {
     value: String,
     /// Set by the button that removes the topic's override.
     unset: Option<String>,
+    /// The ID of the topic for which the user has confirmed that the change deletes records.
+    confirmed: String,
     done: String,
     /// The text to search for.
     q: String,
@@ -39,7 +44,14 @@ pub(crate) async fn topic_page(
     visitor.require(Permission::DescribeTopicConfigs(&name))?;
     let topic = console.cluster.topic(&name)?;
     let entries = console.cluster.configs(&ConfigResource::topic(&name)).await?;
-    Ok(render_topic_page(&visitor, &topic, &entries, &params, None))
+    Ok(render_topic_page(
+        &console.cluster,
+        &visitor,
+        &topic,
+        &entries,
+        &params,
+        None,
+    ))
 }
 
 pub(crate) async fn alter(
@@ -50,26 +62,42 @@ pub(crate) async fn alter(
     visitor.require(Permission::AlterTopicConfigs(&name))?;
     let topic = topic_forms::writable_topic(&console.cluster, &name)?;
     let entries = console.cluster.configs(&ConfigResource::topic(&name)).await?;
-    let value = form.unset.is_none().then_some(form.value.trim());
-    let altered = if form.key.is_empty() {
-        Err(Failure::invalid("Choose a key."))
-    } else {
-        console
-            .cluster
-            .on_behalf_of(&visitor)
-            .alter_config(&name, &form.key, value)
-            .await
-    };
-    let altered = altered.map(|()| {
-        if visitor.may(Permission::DescribeTopicConfigs(&name)) {
+    let value = form
+        .unset
+        .is_none()
+        .then(|| parse_value(&form.key, &form.value))
+        .transpose();
+    if let Ok(value) = &value
+        && form.confirmed != topic.id.to_string()
+        && let Some(question) =
+            config_confirmation::question(&console.cluster, &visitor, &topic, &form.key, value.as_deref())
+    {
+        let page = topic::topic_layout(&console.cluster, &visitor, &topic, "/configs", question);
+        // A script must not mistake the question for success.
+        let status = StatusCode::CONFLICT;
+        return Ok(Page { status, ..page }.into_response());
+    }
+    let altered = async {
+        if form.key.is_empty() {
+            return Err(Failure::invalid("Choose a key."));
+        }
+        let cluster = console.cluster.on_behalf_of(&visitor);
+        cluster.alter_config(&name, &form.key, value?.as_deref()).await?;
+        Ok(if visitor.may(Permission::DescribeTopicConfigs(&name)) {
             topic_url(&name, "/configs?done=altered")
         } else {
             "/topics?done=altered".to_owned()
-        }
-    });
-    finish_form(altered, |failure| {
-        render_topic_page(&visitor, &topic, &entries, &form, failure)
+        })
+    };
+    finish_form(altered.await, |failure| {
+        render_topic_page(&console.cluster, &visitor, &topic, &entries, &form, failure)
     })
+}
+
+/// Converts a value with a unit, such as `7d` or `10GiB`, to its number.
+pub(super) fn parse_value(key: &str, text: &str) -> Result<String, Failure> {
+    units::to_plain_value(key, text.trim())
+        .map_err(|reason| Failure::invalid(format!("Invalid value “{text}”: {reason}.")))
 }
 
 pub(crate) async fn broker_page(
@@ -104,6 +132,7 @@ pub(crate) async fn group_page(Visit(console, visitor): Visit, Query(params): Qu
 }
 
 fn render_topic_page(
+    cluster: &Cluster,
     visitor: &Visitor,
     topic: &TopicImage,
     entries: &[Entry],
@@ -119,17 +148,17 @@ fn render_topic_page(
     let body = html! {
         (confirmation(&form.done))
         @if let Some(failure) = failure { (failure) }
-        @if !is_internal(&topic.name) && visitor.may(Permission::AlterTopicConfigs(&topic.name)) {
+        @if !cluster.is_internal(&topic.name) && visitor.may(Permission::AlterTopicConfigs(&topic.name)) {
             form.row method="post" action=(topic_url(&topic.name, "/configs")) {
                 (select_field("Key", "key", &form.key, &keys))
-                (field("Value", "value", &form.value, ""))
+                (field("Value", "value", &form.value, "such as 7d or 10GiB"))
                 button.first { "Set" }
                 button name="unset" value="" { "Reset to default" }
             }
         }
         @if visitor.may(Permission::DescribeTopicConfigs(&topic.name)) { (listing(Scope::Topic, entries, form)) }
     };
-    topic::topic_layout(visitor, topic, "/configs", body)
+    topic::topic_layout(cluster, visitor, topic, "/configs", body)
 }
 
 /// Renders the search form and the keys that match it, with explicitly set keys before defaults.

@@ -11,10 +11,9 @@ use maud::{Markup, html};
 use serde::Deserialize;
 
 use super::{FormResult, PageResult, Visit, confirmation, select_field, topic};
-use crate::cluster::is_internal;
 use crate::cluster::message::{Message, MessageKind, RecordLimits};
 use crate::failure::Failure;
-use crate::render::{PayloadStyle, PayloadView, count, figure, name, or_dash, plural, table, time, topic_url, url};
+use crate::render::{PayloadStyle, PayloadView, count, figure, name, or_dash, plural, time, topic_url, url};
 use crate::visitor::Permission;
 
 #[derive(Default, Deserialize)]
@@ -83,17 +82,13 @@ pub(crate) async fn page(
     message
         .decode(&mut cluster.decoder(&topic, formats, Duration::ZERO), DETAIL_LIMITS)
         .await;
-    let lacks_registry = !console.cluster.has_schema_registry() && !is_internal(&name) && formats.value == Format::Auto;
+    let lacks_registry =
+        !console.cluster.has_schema_registry() && !cluster.is_internal(&name) && formats.value == Format::Auto;
     let schema_id = message
         .value
         .as_ref()
         .filter(|_| lacks_registry)
         .and_then(|value| SchemaId::from_prefix(&value.bytes));
-    let headers = html! {
-        @for (key, value) in &message.headers {
-            tr { td.name { (PayloadView(Some(key), PayloadStyle::Line)) } td.prose { (PayloadView(value.as_ref(), PayloadStyle::Line)) } }
-        }
-    };
     let resend_url = url(
         &(message_url(&name, partition, offset) + "/resend"),
         &params.formats.query(),
@@ -102,7 +97,7 @@ pub(crate) async fn page(
         (confirmation(&params.done))
         div.title {
             h2 { "Offset " (count(offset)) " of partition " (partition) }
-            @if has_content(&message) && !visitor.is_read_only && !is_internal(&name) { a.button href=(resend_url) { "Resend or edit" } }
+            @if has_content(&message) && !visitor.is_read_only && !cluster.is_internal(&name) { a.button href=(resend_url) { "Resend or edit" } }
         }
         p { (kind(&message)) }
         dl.figures.small {
@@ -122,12 +117,11 @@ pub(crate) async fn page(
                 p.faint { "This value may start with " (id) ". Set klamm.console.schema.registry.url or klamm.schema.registry.listeners to decode it." }
             }
             h2 { (plural(message.headers_count, "header")) }
-            @if message.headers_count > 0 { (table("Headers", html! { th { "Name" } th { "Value" } }, headers)) }
-            @if message.headers_count > message.headers.len() { p.faint { "The first " (message.headers.len()) " are shown." } }
+            (headers(&message))
             form.row { (params.formats.fields()) button { "Decode" } }
         }
     };
-    Ok(topic::topic_layout(&visitor, &topic, "/messages", body))
+    Ok(topic::topic_layout(&cluster, &visitor, &topic, "/messages", body))
 }
 
 /// Serves the value as an attachment, so that a browser never renders or executes it.
@@ -138,6 +132,7 @@ pub(crate) async fn value(Visit(console, visitor): Visit, Path((name, partition,
         value_bytes: usize::MAX,
         key_bytes: 0,
         header_bytes: 0,
+        all_headers_bytes: 0,
         headers: 0,
     };
     let message = console
@@ -168,6 +163,19 @@ pub(super) fn has_content(message: &Message) -> bool {
     )
 }
 
+pub(super) fn headers(message: &Message) -> Markup {
+    html! {
+        @if !message.headers.is_empty() {
+            dl.headers {
+                @for (key, value) in &message.headers {
+                    dt { (PayloadView(Some(key), PayloadStyle::Line)) } dd { (PayloadView(value.as_ref(), PayloadStyle::Inline)) }
+                }
+            }
+        }
+        @if message.headers_count > message.headers.len() { p.faint { "The first " (message.headers.len()) " headers are shown." } }
+    }
+}
+
 /// Renders a label that shows the kind of a message, if the message is not an ordinary record.
 pub(super) fn kind(message: &Message) -> Markup {
     let producer = message.producer_id.unwrap_or(-1);
@@ -189,5 +197,6 @@ const DETAIL_LIMITS: RecordLimits = RecordLimits {
     value_bytes: 64 << 10,
     key_bytes: 16 << 10,
     header_bytes: 16 << 10,
+    all_headers_bytes: usize::MAX,
     headers: 100,
 };

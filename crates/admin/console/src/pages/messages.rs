@@ -79,7 +79,7 @@ pub(crate) async fn page(
     .await;
     let is_following = params.follow.is_some();
     let body = html! {
-        (search_form(&params))
+        (search_form(&params, found.is_err()))
         @if is_following {
             p.faint { "New messages appear at the top." noscript { " JavaScript is disabled: reload the page to see them." } }
         }
@@ -87,7 +87,7 @@ pub(crate) async fn page(
             @match &found { Ok(found) => (listing(&topic, &params, found)), Err(failure) => (failure) }
         }
     };
-    let page = topic::topic_layout(&visitor, &topic, "/messages", body);
+    let page = topic::topic_layout(&console.cluster, &visitor, &topic, "/messages", body);
     Ok(page
         .live_every(is_following.then_some(1000))
         .failed(found.as_ref().err())
@@ -117,28 +117,39 @@ pub(crate) async fn download(
         .into_response())
 }
 
-fn search_form(params: &Params) -> Markup {
+/// Renders one search line, and the other fields folded away. They are unfolded after an error, which the user must correct.
+fn search_form(params: &Params, has_failed: bool) -> Markup {
     let from = match params.from.as_str() {
         _ if params.follow.is_some() => "newest",
         "after" => "oldest",
         from => from,
     };
+    let filter = html! {
+        div.grows { (field("Filter on fields", "filter", &params.filter, "value.total > 10 and header.source = shop")) }
+    };
     html! {
         form.message-search role="search" {
             div.row {
-                (select_field("From", "from", from, &[("newest", "the newest"), ("oldest", "the oldest"), ("offset", "an offset"), ("time", "a time")]))
-                (field("Offset or time", "at", &params.at, "42, 15m, 2026-03-01"))
-                (field("Partitions", "partition", &params.partition, "all, or 0,2-4"))
-                (field("Key", "key", &params.key, "ada, 42, 0x2a"))
-                (params.formats.fields())
-            }
-            div.row {
-                (field("Contains text", "q", &params.q, "in any case"))
-                (select_field("Search in", "scope", &params.scope, &SCOPES))
-                div.filter { (field("Filter on fields", "filter", &params.filter, "value.total > 10 and header.source = shop")) }
-                (select_field("Time limit", "seconds", &params.seconds, &TIME_LIMITS))
+                div.grows { (field("Contains text", "q", &params.q, "in a key, value or header")) }
+                // A filter in use stays in view, because it is usually refined several times.
+                @if !params.filter.is_empty() { (filter) }
                 button.first { "Show" }
                 button name="follow" value="1" { "Follow live" }
+            }
+            details open[has_failed] {
+                summary { "More options" @for option in params.describe_options(from) { " " span.tag { (Name(&option, 36)) } } }
+                div.row {
+                    (select_field("From", "from", from, &STARTS))
+                    (field("Offset or time", "at", &params.at, "42, 15m, 2026-03-01"))
+                    (field("Partitions", "partition", &params.partition, "all, or 0,2-4"))
+                    (field("Key", "key", &params.key, "ada, 42, 0x2a"))
+                    (params.formats.fields())
+                }
+                div.row {
+                    @if params.filter.is_empty() { (filter) }
+                    (select_field("Search in", "scope", &params.scope, &SCOPES))
+                    (select_field("Time limit", "seconds", &params.seconds, &TIME_LIMITS))
+                }
             }
         }
     }
@@ -196,6 +207,27 @@ impl Params {
             time_limit: time_limit.unwrap_or(PAGE_TIME_MAX),
             start,
         })
+    }
+
+    /// Describes the folded fields that are in use, so that no hidden option changes the results unnoticed.
+    fn describe_options(&self, from: &str) -> Vec<String> {
+        let start = match from {
+            "oldest" => "the oldest",
+            "offset" | "time" => &self.at,
+            _ => "",
+        };
+        let [(_, key_format), (_, value_format)] = self.formats.query();
+        let options = [
+            ("from", start),
+            ("partition", self.partition.as_str()),
+            ("key", self.key.as_str()),
+            ("keys as", key_format),
+            ("values as", value_format),
+            ("only in", self.scope.as_str()),
+            ("seconds:", self.seconds.as_str()),
+        ];
+        let used = options.into_iter().filter(|(_, value)| !value.is_empty());
+        used.map(|(label, value)| format!("{label} {value}")).collect()
     }
 
     fn is_search(&self) -> bool {
@@ -336,10 +368,17 @@ fn row(topic: &TopicImage, params: &Params, record: &Message) -> Markup {
             td.n data-label="Offset" { a.wide href=(link) { (count(record.offset)) } }
             @if message::has_content(record) {
                 td.name data-label="Key" { (PayloadView(record.key.as_ref(), PayloadStyle::Line)) }
-                td.prose {
-                    (PayloadView(record.value.as_ref(), PayloadStyle::Line)) " " (message::kind(record))
-                    @for (key, value) in &record.headers { div.header { (PayloadView(Some(key), PayloadStyle::Line)) ": " (PayloadView(value.as_ref(), PayloadStyle::Line)) } }
-                    @if record.headers_count > record.headers.len() { div.faint { "and " (plural(record.headers_count - record.headers.len(), "more header")) } }
+                td.value {
+                    // The ID keeps the row expanded during live updates.
+                    details id={ "message-" (record.partition) "-" (record.offset) } {
+                        summary {
+                            (PayloadView(record.value.as_ref(), PayloadStyle::Line)) " " (message::kind(record))
+                            @if record.headers_count > 0 { span.tag { (plural(record.headers_count, "header")) } }
+                        }
+                        (PayloadView(record.value.as_ref(), PayloadStyle::Excerpt))
+                        (message::headers(record))
+                        p { a href=(link) { "Open the message" } }
+                    }
                 }
             } @else {
                 td.prose colspan="2" { (message::kind(record)) }
@@ -355,6 +394,12 @@ const TEXT_BYTES_MAX: usize = 1024;
 /// The longest of [`TIME_LIMITS`], so that a download finds at least the results of its page.
 const DOWNLOAD_TIME_MAX: Duration = Duration::from_secs(15);
 const FAILURES_SHOWN: usize = 3;
+const STARTS: [(&str, &str); 4] = [
+    ("newest", "the newest"),
+    ("oldest", "the oldest"),
+    ("offset", "an offset"),
+    ("time", "a time"),
+];
 const SCOPES: [(&str, &str); 4] = [
     ("", "everything"),
     ("keys", "keys"),

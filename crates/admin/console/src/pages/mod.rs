@@ -9,11 +9,13 @@ pub(crate) mod acls;
 pub(crate) mod balance;
 pub(crate) mod broker;
 pub(crate) mod changes;
+mod config_confirmation;
 pub(crate) mod configs;
 pub(crate) mod group;
 pub(crate) mod group_forms;
 pub(crate) mod group_telemetry;
 pub(crate) mod groups;
+mod header_text;
 pub(crate) mod login;
 pub(crate) mod message;
 pub(crate) mod messages;
@@ -312,8 +314,14 @@ fn field(label: &str, key: &str, value: &str, hint: &str) -> Markup {
 
 /// Like [`field`], for multiline text.
 fn text_area(label: &str, key: &str, value: &str, hint: &str) -> Markup {
+    text_area_with_rows(label, key, value, hint, 4)
+}
+
+/// Like [`text_area`], with at least `rows_min` rows. A longer text gets more rows.
+fn text_area_with_rows(label: &str, key: &str, value: &str, hint: &str, rows_min: usize) -> Markup {
+    let rows = (value.lines().count() + 1).clamp(rows_min, TEXT_ROWS_MAX);
     // Start the content with a line break, because a browser drops the first line break after the `<textarea>` tag.
-    html! { label { span { (label) } textarea name=(key) rows="4" placeholder=(hint) spellcheck="false" { "\n" (value) } } }
+    html! { label { span { (label) } textarea name=(key) rows=(rows) placeholder=(hint) spellcheck="false" { "\n" (value) } } }
 }
 
 /// Like [`field`], for a choice among `(value, text)` options.
@@ -388,6 +396,7 @@ fn sortable_header(label: &str, is_number: bool, is_selected: bool, url: &str) -
     html! { th.n[is_number] aria-sort=[is_selected.then_some(order)] { a href=(url) { (label) } } }
 }
 
+const TEXT_ROWS_MAX: usize = 30;
 const SECTIONS: [(Section, &str, &str); 10] = [
     (Section::Cluster, "/", "Cluster"),
     (Section::Topics, "/topics", "Topics"),

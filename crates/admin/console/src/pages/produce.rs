@@ -1,19 +1,19 @@
 //! `/topics/NAME/produce`: produces one message and redirects to the page that shows the message. With a schema
 //! registry, the key and the value can be JSON that is encoded with the latest version of a subject.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-
 use axum::extract::{Form, Path};
 use klamm_metadata::TopicImage;
-use klamm_record_text::{Format, as_text};
+use klamm_record_text::{Format, write_compact_json};
 use klamm_records::RecordHeader;
 use klamm_registry_client::{ErrorKind, PayloadEncoder, RecordPart, RegistryClient, RegistryError};
 use maud::html;
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 
+use super::header_text::{self, Header};
 use super::{
-    FormResult, Page, PageResult, Visit, field, finish_form, message, parse_number, select_field, text_area, topic,
-    topic_forms,
+    FormResult, Page, PageResult, Visit, field, finish_form, message, parse_number, select_field, text_area,
+    text_area_with_rows, topic, topic_forms,
 };
 use crate::cluster::Cluster;
 use crate::cluster::admin::NewRecord;
@@ -46,11 +46,10 @@ pub(super) struct Original {
     pub(super) message: Message,
     /// The form before any edits.
     pub(super) form: RecordForm,
-    /// Each header with its line in the form.
-    pub(super) headers: Vec<(String, Header)>,
+    pub(super) headers: Vec<Header>,
+    /// Whether the form has indented the value's JSON. An edited value is then stored on one line again.
+    pub(super) is_value_indented: bool,
 }
-
-pub(super) type Header = (Vec<u8>, Option<Vec<u8>>);
 
 /// The inputs for the key or for the value.
 #[derive(PartialEq, Eq)]
@@ -177,24 +176,8 @@ impl RecordForm {
     }
 
     fn parse_headers(&self, original: Option<&Original>) -> Result<Vec<Header>, Failure> {
-        let mut unedited: BTreeMap<&str, VecDeque<&Header>> = BTreeMap::new();
-        let mut binary_texts: BTreeSet<&str> = BTreeSet::new();
-        for (line, header) in original.iter().flat_map(|original| &original.headers) {
-            unedited.entry(line).or_default().push_back(header);
-            if header.1.as_deref().is_some_and(|value| as_text(value).is_none())
-                && let Some((key, value)) = line.rsplit_once(": ")
-            {
-                binary_texts.extend([key, value]);
-            }
-        }
-        let mut headers = Vec::new();
-        for line in self.headers.lines().filter(|line| !line.trim().is_empty()) {
-            let (key, value) = line
-                .split_once(':')
-                .ok_or_else(|| Failure::invalid(format!("Invalid header “{line}”: expected name: value.")))?;
-            let copied = unedited.get_mut(line).and_then(VecDeque::pop_front).cloned();
-            headers.push(copied.map_or_else(|| encode_header(key.trim(), value.trim(), &binary_texts), Ok)?);
-        }
+        let originals = original.map_or(&[][..], |original| &original.headers);
+        let mut headers = header_text::parse_headers(&self.headers, originals)?;
         for part in [RecordPart::Key, RecordPart::Value] {
             // Newly encoded data has its schema ID as a prefix, which the old header would override.
             if original.is_some_and(|original| !self.keeps(part, original)) && !self.input(part).subject.is_empty() {
@@ -240,6 +223,8 @@ impl RecordForm {
         else {
             return Ok(None);
         };
+        let is_indented = part == RecordPart::Value && original.is_some_and(|original| original.is_value_indented);
+        let text = if is_indented { unindent(text) } else { text };
         if subject.is_empty() {
             let encoded = message::parse_format(format)?.encode(&text);
             return encoded
@@ -251,7 +236,9 @@ impl RecordForm {
                 "The {part} has both a format and a subject. Select the format text, or clear the subject."
             )));
         }
-        visitor.require_subject(subject)?;
+        if cluster.guards_subjects() {
+            visitor.require_subject(subject)?;
+        }
         let client = cluster.registry_client(visitor)?;
         let message_name = (!message_name.is_empty()).then(|| message_name.to_owned());
         let encoded = async {
@@ -274,15 +261,14 @@ impl RecordForm {
     }
 }
 
-/// Encodes a new or edited header. `binary_texts` has the names and hex values of the original's binary headers, so that such a
-/// header remains binary after its name or its value is edited.
-fn encode_header(key: &str, value: &str, binary_texts: &BTreeSet<&str>) -> Result<Header, Failure> {
-    let is_hex = value.starts_with("0x") && (binary_texts.contains(key) || binary_texts.contains(value));
-    let format = if is_hex { Format::Hex } else { Format::Text };
-    let bytes = format
-        .encode(value)
-        .map_err(|reason| Failure::invalid(format!("Cannot encode the header {key}: {reason}.")))?;
-    Ok((key.as_bytes().to_vec(), Some(bytes)))
+/// Removes the whitespace from valid JSON that has several lines. Any other text is unchanged.
+fn unindent(text: String) -> String {
+    if !text.contains('\n') || serde_json::from_str::<IgnoredAny>(&text).is_err() {
+        return text;
+    }
+    let mut json = Vec::new();
+    write_compact_json(text.as_bytes(), &mut json);
+    String::from_utf8(json).unwrap_or(text)
 }
 
 pub(super) fn form(
@@ -304,17 +290,20 @@ pub(super) fn form(
         "chosen by key, as in the Java producer"
     };
     let body = html! {
-        @if let Some(Original { message, .. }) = original {
+        @if let Some(Original { message, is_value_indented, .. }) = original {
             h2 { "Resend offset " (count(message.offset)) " of partition " (message.partition) " " (message::kind(message)) }
-            p.faint { "This appends a new message with the current time. Everything that you do not edit keeps its exact bytes." }
+            p.faint {
+                "This appends a new message with the current time. Everything that you do not edit keeps its exact bytes."
+                @if *is_value_indented { " Edited JSON is stored without its indentation." }
+            }
         } @else {
             h2 { "Produce a message" }
         }
         @if let Some(failure) = failure { (failure) }
-        form.column method="post" {
+        form.column.record method="post" {
             @if original.is_some() { (field("Topic", "topic", &record_form.topic, "")) }
             (field("Key", "key", &record_form.key, "none"))
-            (text_area("Value", "value", &record_form.value, ""))
+            (text_area_with_rows("Value", "value", &record_form.value, "", 12))
             label.tick { input type="checkbox" name="tombstone" checked[record_form.tombstone.is_some()]; "Tombstone (null value)" }
             div.formats {
                 (select_field("Key format", "key_format", &record_form.key_format, &formats))
@@ -322,8 +311,10 @@ pub(super) fn form(
             }
             @if cluster.has_schema_registry() {
                 p.faint { "With a subject, enter the key or value as JSON. It is encoded with the subject's latest version." }
-                (field("Key subject", "key_subject", &record_form.key_subject, "none: plain text"))
-                (field("Value subject", "value_subject", &record_form.value_subject, "none: plain text"))
+                div.fields {
+                    (field("Key subject", "key_subject", &record_form.key_subject, "none: plain text"))
+                    (field("Value subject", "value_subject", &record_form.value_subject, "none: plain text"))
+                }
                 details open[!record_form.key_message.is_empty() || !record_form.value_message.is_empty()] {
                     summary { "Protobuf message types" }
                     (field("Full name of the key's type", "key_message", &record_form.key_message, "the first message"))
@@ -331,9 +322,10 @@ pub(super) fn form(
                 }
             }
             (text_area("Headers, one name: value per line", "headers", &record_form.headers, ""))
+            p.faint { "Start each further line of a header's value with |, and put a name that has a colon in double quotes." }
             (field("Partition", "partition", &record_form.partition, partition_hint))
             button.first { "Produce" }
         }
     };
-    topic::topic_layout(visitor, topic, "/produce", body)
+    topic::topic_layout(cluster, visitor, topic, "/produce", body)
 }

@@ -6,15 +6,18 @@ use std::time::Duration;
 
 use axum::extract::{Form, Path, Query};
 use klamm_metadata::TopicImage;
-use klamm_record_text::{Field, Format, as_text, escape_text, to_hex};
+use klamm_record_text::{Field, Format, as_text, to_hex};
+use serde::de::IgnoredAny;
 
+use super::header_text::{Header, format_header};
 use super::message::{self, FormatParams, MessagePath};
-use super::produce::{self, Header, Original, RecordForm};
+use super::produce::{self, Original, RecordForm};
 use super::{FormResult, PageResult, Visit, finish_form};
 use crate::cluster::Cluster;
 use crate::cluster::message::RecordLimits;
 use crate::decoding::{RecordPart, UndecodedPayloads};
 use crate::failure::Failure;
+use crate::render::indent_json;
 use crate::visitor::Permission;
 
 pub(crate) async fn page(
@@ -94,23 +97,18 @@ async fn read(
             .decode_part(&mut record, part, &mut UndecodedPayloads::default())
             .await;
     }
-    let headers = record.headers.iter().map(|header| {
-        let value = header.value.unwrap_or_default();
-        let text = if as_text(value).is_some() {
-            escape_text(value)
-        } else {
-            format!("0x{}", to_hex(value))
-        };
-        let line = format!("{}: {text}", escape_text(header.key));
-        (line, (header.key.to_vec(), header.value.map(<[u8]>::to_vec)))
-    });
-    let headers: Vec<(String, Header)> = headers.collect();
+    let headers = record.headers.iter();
+    let headers: Vec<Header> = headers
+        .map(|header| (header.key.to_vec(), header.value.map(<[u8]>::to_vec)))
+        .collect();
     let [key, key_format, key_subject, key_message] = to_inputs(&record.key, RecordPart::Key);
     let [value, value_format, value_subject, value_message] = to_inputs(&record.value, RecordPart::Value);
+    let is_value_indented = is_indentable(&value);
+    let value = if is_value_indented { indent_json(&value) } else { value };
     let form = RecordForm {
         topic: topic.name.to_string(),
         tombstone: record.value.bytes.is_none().then(String::new),
-        headers: headers.iter().flat_map(|(line, _)| [line.as_str(), "\n"]).collect(),
+        headers: headers.iter().map(|header| format_header(header) + "\n").collect(),
         partition: String::new(),
         key,
         key_format,
@@ -121,7 +119,20 @@ async fn read(
         value_subject,
         value_message,
     };
-    Ok(Original { form, headers, message })
+    Ok(Original {
+        form,
+        headers,
+        message,
+        is_value_indented,
+    })
+}
+
+/// Returns whether the text is a JSON object or array on one line. JSON with several lines keeps its own layout.
+fn is_indentable(text: &str) -> bool {
+    text.len() <= INDENTED_BYTES_MAX
+        && text.starts_with(['{', '['])
+        && !text.contains(['\n', '\r'])
+        && serde_json::from_str::<IgnoredAny>(text).is_ok()
 }
 
 /// Returns the text, format, subject and Protobuf message with which the form shows a key or value.
@@ -131,7 +142,7 @@ fn to_inputs(field: &Field<'_>, part: RecordPart) -> [String; 4] {
     if let Some(decoded) = &field.decoded {
         if let Some(schema) = &decoded.schema {
             return [
-                decoded.to_text(),
+                decoded.to_dated_text(),
                 String::new(),
                 schema.subject.clone(),
                 schema.message.clone().unwrap_or_default(),
@@ -154,3 +165,5 @@ fn to_inputs(field: &Field<'_>, part: RecordPart) -> [String; 4] {
 }
 
 const RECORD_BYTES_MAX: usize = 1 << 20;
+/// Indentation multiplies the size of JSON, which must still fit into a submitted form.
+const INDENTED_BYTES_MAX: usize = 64 << 10;

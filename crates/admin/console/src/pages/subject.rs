@@ -1,15 +1,17 @@
 //! `/subject?name=NAME`: one version of a subject with the list of all versions, and the difference between two versions.
 
 use axum::extract::Query;
+use axum::http::StatusCode;
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::{IntoResponse, Redirect};
-use klamm_registry_client::{ErrorKind, RegisteredSchema, RegistryClient};
+use klamm_registry_client::{ErrorKind, RegisteredSchema};
 use klamm_schema::{Guid, SchemaId, SchemaType};
 use klamm_server::topic_of_subject;
 use maud::{Markup, html};
 use serde::Deserialize;
 
 use super::{FormResult, Page, PageResult, Section, Visit, confirmation, field, parse_number, subject_forms};
+use crate::cluster::Cluster;
 use crate::cluster::schemas::query;
 use crate::failure::Failure;
 use crate::render::{Paging, figure, name, or_dash, plural, schema_difference, schema_text, table, topic_link, url};
@@ -33,23 +35,29 @@ pub(crate) async fn page(Visit(console, visitor): Visit, Query(params): Query<Pa
     let cluster = &console.cluster;
     let subject = params.name.as_str();
     let client = cluster.registry_client(&visitor)?;
-    let schema = load_version(&client, &visitor, subject, &params.version).await?;
+    let schema = load_version(cluster, &visitor, subject, &params.version).await?;
     let live_versions = async {
         match client.versions(subject).await {
             // A record can link to a version of a subject that is soft-deleted.
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
-            result => result,
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Some(Vec::new())),
+            // A reference gives access to one version, but not to its subject.
+            Err(error) if error.kind() == ErrorKind::Denied && !cluster.guards_subjects() => Ok(None),
+            result => result.map(Some),
         }
     };
-    let (versions, level) = tokio::join!(
-        query(&visitor, "list the versions", live_versions),
+    let versions = query(&visitor, "list the versions", live_versions).await?;
+    let is_only_reference = versions.is_none();
+    let versions = versions.unwrap_or_default();
+    let level = if is_only_reference {
+        Ok(None)
+    } else {
         query(
             &visitor,
             "read the compatibility level",
-            client.compatibility_level(subject)
+            client.compatibility_level(subject),
         )
-    );
-    let versions = versions?;
+        .await
+    };
     let number = schema.version.unwrap_or_default();
     let topic = topic_of_subject(subject);
     let summary = html! {
@@ -67,15 +75,16 @@ pub(crate) async fn page(Visit(console, visitor): Visit, Query(params): Query<Pa
             h2 {
                 "Version " (number)
                 @if versions.last() == Some(&number) { " " span.tag.good { "latest" } }
-                @if schema.deleted.unwrap_or(!versions.contains(&number)) { " " span.tag.warn { "deleted" } }
+                @if schema.deleted.unwrap_or(!is_only_reference && !versions.contains(&number)) { " " span.tag.warn { "deleted" } }
             }
             a.button href=(url("/subject/text", &[("name", subject), ("version", &number.to_string())])) download { "Download" }
         }
     };
+    let is_guarded = cluster.guards_subjects();
     let content = cluster
         .io
         .disk_threads
-        .compute(move || content(&visitor, &schema))
+        .compute(move || content(&schema, |subject| !is_guarded || visitor.sees_subject(subject)))
         .await;
     Ok(Page::new(
         Section::Schemas,
@@ -86,9 +95,8 @@ pub(crate) async fn page(Visit(console, visitor): Visit, Query(params): Query<Pa
 
 pub(crate) async fn difference_page(Visit(console, visitor): Visit, Query(params): Query<Params>) -> PageResult {
     let subject = params.name.as_str();
-    let client = console.cluster.registry_client(&visitor)?;
-    let old = load_version(&client, &visitor, subject, &params.from).await?;
-    let new = load_version(&client, &visitor, subject, &params.version).await?;
+    let old = load_version(&console.cluster, &visitor, subject, &params.from).await?;
+    let new = load_version(&console.cluster, &visitor, subject, &params.version).await?;
     let link = |schema: &RegisteredSchema| html! { a href=(subject_url(subject, schema.version)) { "version " (or_dash(schema.version)) } };
     let heading = html! {
         h1 { (name(subject)) }
@@ -119,8 +127,7 @@ pub(crate) async fn difference_page(Visit(console, visitor): Visit, Query(params
 
 /// Serves the stored text as an attachment, so that a browser never renders or executes it.
 pub(crate) async fn text(Visit(console, visitor): Visit, Query(params): Query<Params>) -> FormResult {
-    let client = console.cluster.registry_client(&visitor)?;
-    let schema = load_version(&client, &visitor, &params.name, &params.version).await?;
+    let schema = load_version(&console.cluster, &visitor, &params.name, &params.version).await?;
     let extension = match schema.parsed_type() {
         Ok(SchemaType::Avro) => "avsc",
         Ok(SchemaType::Json) => "json",
@@ -149,7 +156,9 @@ pub(crate) async fn find(Visit(console, visitor): Visit, Query(params): Query<Pa
         .or(Guid::parse(&params.id).map(SchemaId::Guid));
     let id = id.ok_or_else(|| Failure::invalid("The schema ID must be a number or a GUID."))?;
     let versions = query(&visitor, &format!("find {id}"), client.versions_with(id, &params.name)).await?;
-    let found = versions.iter().find(|found| visitor.sees_subject(&found.subject));
+    let found = versions
+        .iter()
+        .find(|found| !console.cluster.guards_subjects() || visitor.sees_subject(&found.subject));
     let found = found.ok_or_else(|| Failure::not_found(format!("No subject that you may read has {id}.")))?;
     Ok(Redirect::to(&subject_url(&found.subject, Some(found.version))).into_response())
 }
@@ -163,12 +172,15 @@ pub(super) fn subject_url(subject: &str, version: Option<i32>) -> String {
 }
 
 pub(super) async fn load_version(
-    client: &RegistryClient,
+    cluster: &Cluster,
     visitor: &Visitor,
     subject: &str,
     version: &str,
 ) -> Result<RegisteredSchema, Failure> {
-    visitor.require_subject(subject)?;
+    let client = cluster.registry_client(visitor)?;
+    if cluster.guards_subjects() {
+        visitor.require_subject(subject)?;
+    }
     let number = if version.trim() == "latest" {
         None
     } else {
@@ -179,21 +191,30 @@ pub(super) async fn load_version(
         &format!("read subject {subject}"),
         client.version(subject, number),
     )
-    .await?;
-    // The subject can be an alias of another one.
-    visitor.require_subject(schema.subject.as_deref().unwrap_or(subject))?;
+    .await
+    .map_err(|failure| {
+        if failure.status == StatusCode::FORBIDDEN && !visitor.sees_subject(subject) {
+            visitor.subject_denial(subject)
+        } else {
+            failure
+        }
+    })?;
+    if cluster.guards_subjects() {
+        // The subject can be an alias of another one.
+        visitor.require_subject(schema.subject.as_deref().unwrap_or(subject))?;
+    }
     Ok(schema)
 }
 
-/// Renders a schema's text, references and metadata.
-fn content(visitor: &Visitor, schema: &RegisteredSchema) -> Markup {
+/// Renders a schema's text, references and metadata. A reference is a link if `is_readable` accepts its subject.
+fn content(schema: &RegisteredSchema, is_readable: impl Fn(&str) -> bool) -> Markup {
     let references = schema.qualified_references();
     let rows = html! {
         @for reference in &references {
             tr {
                 td.name { (name(&reference.name)) }
                 td.name {
-                    @if visitor.sees_subject(&reference.subject) {
+                    @if is_readable(&reference.subject) {
                         a href=(subject_url(&reference.subject, Some(reference.version))) { (name(&reference.subject)) }
                     } @else { (name(&reference.subject)) }
                 }

@@ -16,7 +16,7 @@ use crate::cluster::schema_changes::SubjectChange;
 use crate::cluster::schemas::query;
 use crate::failure::Failure;
 use crate::guard::Peer;
-use crate::render::{editable_schema, name, url};
+use crate::render::{indent_json, name, url};
 use crate::visitor::Visitor;
 
 #[derive(Default, Deserialize)]
@@ -55,9 +55,10 @@ pub(super) fn links(cluster: &Cluster, visitor: &Visitor, subject: &str, version
 
 pub(crate) async fn register_page(Visit(console, visitor): Visit, Query(mut fields): Query<Fields>) -> PageResult {
     visitor.require_write_access()?;
-    let client = console.cluster.registry_client(&visitor)?;
+    // Without a registry, the form is not shown.
+    console.cluster.registry_client(&visitor)?;
     if !fields.version.is_empty() {
-        let template = load_version(&client, &visitor, &fields.name, &fields.version).await?;
+        let template = load_version(&console.cluster, &visitor, &fields.name, &fields.version).await?;
         let references = template.references.filter(|references| !references.is_empty());
         fields.references = references
             .map(|references| serde_json::json!(references).to_string())
@@ -67,7 +68,7 @@ pub(crate) async fn register_page(Visit(console, visitor): Visit, Query(mut fiel
             .cluster
             .io
             .disk_threads
-            .compute(move || editable_schema(&template.schema))
+            .compute(move || indent_json(&template.schema))
             .await;
     }
     Ok(registration_form(&fields, None, false))

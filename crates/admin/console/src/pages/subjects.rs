@@ -27,13 +27,13 @@ pub(crate) async fn page(Visit(console, visitor): Visit, Query(params): Query<Pa
     let text = params.q.trim().to_lowercase();
     let topic = params.topic.trim().to_owned();
     let is_search = !text.is_empty() || !topic.is_empty();
-    let reader = visitor.clone();
+    let reader = cluster.guards_subjects().then(|| visitor.clone());
     // All pages share the console's thread, and a registry can have 100,000 subjects.
     let filter = move || {
         subjects.retain(|subject| {
             (topic.is_empty() || topic_of_subject(subject) == topic)
                 && subject.to_lowercase().contains(&text)
-                && reader.sees_subject(subject)
+                && reader.as_ref().is_none_or(|reader| reader.sees_subject(subject))
         });
         subjects.sort_unstable_by(|left, right| split_context(left).cmp(&split_context(right)));
         subjects

@@ -13,7 +13,7 @@ use super::{Page, PageResult, Section, Tab, TabbedPage, Visit, confirmation, gro
 use crate::cluster::disks::Disks;
 use crate::cluster::lags::Lags;
 use crate::cluster::offsets::{ByPartition, OffsetRange, all_partitions};
-use crate::cluster::{Cluster, health, is_internal};
+use crate::cluster::{Cluster, health};
 use crate::render::{
     Paging, bytes, count, duration, figure, freshness, group_link, lag_records, lag_time, list, or_dash, rate, table,
     topic_url, url,
@@ -46,6 +46,15 @@ pub(crate) async fn page(
         console.traffic(&visitor),
         console.lags(&visitor)
     );
+    let records = if shown.len() == all.len() {
+        let counts = bounds.values().map(|bounds| bounds.end.saturating_sub(bounds.start));
+        (bounds.len() == all.len()).then(|| counts.fold(0, i64::saturating_add))
+    } else {
+        let counts = console.surveys.record_counts.get().await;
+        counts
+            .filter(|counts| !counts.is_stale())
+            .and_then(|counts| counts.of(&topic))
+    };
     let rates = traffic.as_ref().map(|traffic| traffic.topic_rates(&name));
     let tiering = traffic.and_then(|traffic| traffic.tiered_topics.get(&name).copied());
     let body = html! {
@@ -53,6 +62,7 @@ pub(crate) async fn page(
         div #topic data-live {
             (mirrors::topic_notice(cluster, &visitor, &topic))
             dl.figures {
+                (figure("Records", topics::record_count(cluster, &visitor, &name, records)))
                 (figure(if tiering.is_some() { "Local size" } else { "Size" }, or_dash(disks.as_ref().and_then(|disks| disks.topic_bytes(&topic)).map(|size| bytes(size as f64)))))
                 @if let Some(tiering) = tiering { (figure("Remote size", bytes(tiering.bytes as f64))) (figure("Upload lag", upload_lag(tiering))) }
                 (figure("Records in", or_dash(rates.map(|rates| format!("{}/s", rate(rates.records_in.into()))))))
@@ -68,14 +78,15 @@ pub(crate) async fn page(
                 h2 { "Partitions" }
                 (partitions(cluster, &visitor, &topic, shown, &bounds, disks.as_deref()))
                 (paging.links(&path, &[], "page"))
+                p.faint { (topics::COUNT_NOTE) }
             }
         }
     };
-    Ok(topic_layout(&visitor, &topic, "", body).live())
+    Ok(topic_layout(cluster, &visitor, &topic, "", body).live())
 }
 
 /// Wraps `body` in the topic's heading and tabs. `tab` is the suffix of the page's path.
-pub(super) fn topic_layout(visitor: &Visitor, topic: &TopicImage, tab: &str, body: Markup) -> Page {
+pub(super) fn topic_layout(cluster: &Cluster, visitor: &Visitor, topic: &TopicImage, tab: &str, body: Markup) -> Page {
     let name = topic.name.as_str();
     let tabs = [
         Tab::new("", "Overview", Permission::DescribeTopic(name)),
@@ -90,7 +101,7 @@ pub(super) fn topic_layout(visitor: &Visitor, topic: &TopicImage, tab: &str, bod
         section: Section::Topics,
         heading: name,
         // An internal topic has only the tabs that change nothing.
-        tabs: if is_internal(name) { &tabs[..3] } else { &tabs },
+        tabs: if cluster.is_internal(name) { &tabs[..3] } else { &tabs },
         selected: tab,
     };
     page.render(visitor, |suffix| topic_url(name, suffix), body)

@@ -12,9 +12,10 @@ use maud::{Markup, html};
 use serde::Deserialize;
 
 use super::{
-    FormResult, Page, PageResult, Section, Visit, acl_note, field, finish_form, groups, parse_number, text_area, topic,
+    FormResult, Page, PageResult, Section, Visit, acl_note, configs, field, finish_form, groups, parse_number,
+    text_area, topic,
 };
-use crate::cluster::{Cluster, is_internal};
+use crate::cluster::Cluster;
 use crate::console::Console;
 use crate::failure::Failure;
 use crate::render::{bytes, first_few, freshness, group_link, plural, topic_url};
@@ -58,14 +59,16 @@ pub(crate) async fn create(Visit(console, visitor): Visit, Form(form): Form<Crea
             let (key, value) = line
                 .split_once('=')
                 .ok_or_else(|| Failure::invalid(format!("Invalid configuration “{line}”: expected key=value.")))?;
-            Ok((key.trim(), value.trim()))
+            Ok((key.trim(), configs::parse_value(key.trim(), value)?))
         });
+        let settings = settings.collect::<Result<Vec<_>, Failure>>()?;
+        let settings = Vec::from_iter(settings.iter().map(|(key, value)| (*key, value.as_str())));
         let topic = CreatableTopic {
             num_partitions: parse_number("The number of partitions", &form.partitions)?.unwrap_or(-1),
             replication_factor: parse_number("The replication factor", &form.replicas)?.unwrap_or(-1),
-            ..new_topic(form.name.trim(), &settings.collect::<Result<Vec<_>, Failure>>()?)
+            ..new_topic(form.name.trim(), &settings)
         };
-        if is_internal(&topic.name) {
+        if console.cluster.is_internal(&topic.name) {
             return Err(Failure::invalid(
                 "This is an internal topic. Brokers create it automatically when it is needed.",
             ));
@@ -87,7 +90,7 @@ fn creation_form(form: &CreateForm, failure: Option<&Failure>) -> Page {
             (field("Name", "name", &form.name, "letters, digits, . _ -"))
             (field("Partitions", "partitions", &form.partitions, "cluster default"))
             (field("Replication factor", "replicas", &form.replicas, "cluster default"))
-            (text_area("Configuration, one key=value per line", "configs", &form.configs, "retention.ms=86400000"))
+            (text_area("Configuration, one key=value per line", "configs", &form.configs, "retention.ms=7d"))
             button.first { "Create" }
         }
     };
@@ -97,6 +100,7 @@ fn creation_form(form: &CreateForm, failure: Option<&Failure>) -> Page {
 pub(crate) async fn extend_page(Visit(console, visitor): Visit, Path(name): Path<String>) -> PageResult {
     visitor.require(Permission::AddPartitions(&name))?;
     Ok(extension_form(
+        &console.cluster,
         &visitor,
         &*writable_topic(&console.cluster, &name)?,
         "",
@@ -122,11 +126,17 @@ pub(crate) async fn extend(
         Ok(topic_url(&name, "?done=extended"))
     };
     finish_form(extended.await, |failure| {
-        extension_form(&visitor, &topic, &form.count, failure)
+        extension_form(&console.cluster, &visitor, &topic, &form.count, failure)
     })
 }
 
-fn extension_form(visitor: &Visitor, topic: &TopicImage, count: &str, failure: Option<&Failure>) -> Page {
+fn extension_form(
+    cluster: &Cluster,
+    visitor: &Visitor,
+    topic: &TopicImage,
+    count: &str,
+    failure: Option<&Failure>,
+) -> Page {
     let body = html! {
         h2 { "Add partitions?" }
         @if let Some(failure) = failure { (failure) }
@@ -137,7 +147,7 @@ fn extension_form(visitor: &Visitor, topic: &TopicImage, count: &str, failure: O
         }
         form.column method="post" { (field("Total partitions", "count", count, "")) button.first { "Add partitions" } }
     };
-    topic::topic_layout(visitor, topic, "/extend", body)
+    topic::topic_layout(cluster, visitor, topic, "/extend", body)
 }
 
 pub(crate) async fn empty_page(Visit(console, visitor): Visit, Path(name): Path<String>) -> PageResult {
@@ -207,7 +217,7 @@ async fn emptying_form(console: &Console, visitor: &Visitor, topic: &TopicImage,
             (confirmation_form(topic, "Delete all records"))
         }
     };
-    topic::topic_layout(visitor, topic, "/empty", body)
+    topic::topic_layout(&console.cluster, visitor, topic, "/empty", body)
 }
 
 pub(crate) async fn delete_page(Visit(console, visitor): Visit, Path(name): Path<String>) -> PageResult {
@@ -245,7 +255,7 @@ async fn deletion_form(console: &Console, visitor: &Visitor, topic: &TopicImage,
         (readers)
         (confirmation_form(topic, "Delete the topic"))
     };
-    topic::topic_layout(visitor, topic, "/delete", body)
+    topic::topic_layout(&console.cluster, visitor, topic, "/delete", body)
 }
 
 impl DeleteForm {
@@ -298,7 +308,7 @@ async fn readers_warning(console: &Console, visitor: &Visitor, topic: &TopicImag
 
 /// Returns the named topic. Fails if the topic is internal, because the console must not modify internal topics.
 pub(super) fn writable_topic(cluster: &Cluster, name: &str) -> Result<Arc<TopicImage>, Failure> {
-    if is_internal(name) {
+    if cluster.is_internal(name) {
         Err(Failure::invalid(format!(
             "{name} is an internal topic and is read-only in the console."
         )))

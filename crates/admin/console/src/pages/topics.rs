@@ -1,4 +1,4 @@
-//! `/topics`: all topics with size, rate, retention and lag, searchable by name and sortable by each column.
+//! `/topics`: all topics with record count, size, rate, retention and lag, searchable by name and sortable by each column.
 
 use std::cmp::Reverse;
 
@@ -9,8 +9,8 @@ use maud::{Markup, html};
 use serde::Deserialize;
 
 use super::{Page, Section, Visit, acl_note, confirmation, field, groups, overview, sortable_header, unhealthy};
+use crate::cluster::Cluster;
 use crate::cluster::health::{self, PartitionProblem};
-use crate::cluster::{Cluster, is_internal};
 use crate::render::{
     Paging, bytes, count, duration, freshness, lag_records, lag_time, or_dash, rate, table, topic_link, url,
 };
@@ -27,11 +27,13 @@ pub(crate) struct Params {
 
 pub(crate) async fn page(Visit(console, visitor): Visit, Query(params): Query<Params>) -> Page {
     let cluster = &console.cluster;
-    let (disks, traffic, lags) = tokio::join!(
+    let (counts, disks, traffic, lags) = tokio::join!(
+        console.surveys.record_counts.get(),
         console.disks(&visitor),
         console.traffic(&visitor),
         console.lags(&visitor)
     );
+    let count_of = |topic: &TopicImage| counts.as_ref()?.of(topic);
     let size_of = |topic: &TopicImage| disks.as_ref()?.topic_bytes(topic);
     let rates_of = |topic: &TopicImage| Some(traffic.as_ref()?.topic_rates(&topic.name));
     let tiering_of = |topic: &TopicImage| traffic.as_ref()?.tiered_topics.get(topic.name.as_str()).copied();
@@ -41,8 +43,9 @@ pub(crate) async fn page(Visit(console, visitor): Visit, Query(params): Query<Pa
     let image = &published.image;
     let mut topics: Vec<&TopicImage> = image.topics.iter().collect();
     topics.retain(|topic| topic.name.to_ascii_lowercase().contains(&filter) && visitor.sees_topic(&topic.name));
-    topics.sort_unstable_by_key(|topic| (is_internal(&topic.name), &topic.name));
+    topics.sort_by_cached_key(|topic| (cluster.is_internal(&topic.name), topic.name.clone()));
     match params.sort.as_str() {
+        "records" => topics.sort_by_cached_key(|topic| Reverse(count_of(topic))),
         "size" => topics.sort_by_cached_key(|topic| Reverse(size_of(topic))),
         "rate" => {
             topics.sort_by_cached_key(|topic| Reverse(rates_of(topic).map(|rates| (rates.records_in * 10.0) as i64)))
@@ -50,17 +53,12 @@ pub(crate) async fn page(Visit(console, visitor): Visit, Query(params): Query<Pa
         "lag" => topics.sort_by_cached_key(|topic| Reverse(lag_of(topic).map(|lag| lag.sort_key()))),
         _ => {}
     }
-    let min_isr = cluster.config().get(keys::MIN_INSYNC_REPLICAS);
     let row = |topic: &TopicImage| {
         html! {
             tr {
-                td.name {
-                    (topic_link(&topic.name))
-                    @if is_internal(&topic.name) { " " span.tag { "internal" } }
-                    @if cluster.is_mirrored(topic) { " " span.tag { "mirrored" } }
-                    @if let Some(worst) = worst_problem(image, topic, min_isr, &visitor) { " " (unhealthy::state(worst)) }
-                }
+                td.name { (topic_link(&topic.name)) (tags(cluster, image, &visitor, topic)) }
                 td.n { (count(topic.partitions.len())) " × " (replication_factor(topic)) }
+                td.n { (record_count(cluster, &visitor, &topic.name, count_of(topic))) }
                 td.n {
                     (or_dash(size_of(topic).map(|size| bytes(size as f64))))
                     @if let Some(tiering) = tiering_of(topic) { div.faint { (bytes(tiering.bytes as f64)) " remote" } }
@@ -83,7 +81,8 @@ pub(crate) async fn page(Visit(console, visitor): Visit, Query(params): Query<Pa
             } @else {
                 (table("Topics", head(&params), html! { @for topic in paging.rows(&topics) { (row(topic)) } }))
                 (paging.links("/topics", &[("q", &params.q), ("sort", &params.sort)], "page"))
-                p.faint { "Size is for one replica. Lag is for the group with the highest time lag." }
+                p.faint { (COUNT_NOTE) " Size is for one replica. Lag is for the group with the highest time lag." }
+                (freshness("Record counts", counts.as_ref()))
                 @if visitor.may(Permission::DescribeCluster) { (freshness("Sizes", disks.as_ref())) }
                 (freshness("Lag", lags.as_ref()))
                 @if let Some(lags) = &lags { (groups::missing_groups_notice(lags)) }
@@ -105,9 +104,25 @@ fn head(params: &Params) -> Markup {
         )
     };
     html! {
-        (header("Topic", "")) th.n { "Partitions × replicas" } (header("Size", "size")) (header("Records/s", "rate"))
-        th { "Retention" } th.n { "Lag" } (header("Time lag", "lag"))
+        (header("Topic", "")) th.n { "Partitions × replicas" } (header("Records", "records")) (header("Size", "size"))
+        (header("Records/s", "rate")) th { "Retention" } th.n { "Lag" } (header("Time lag", "lag"))
     }
+}
+
+fn tags(cluster: &Cluster, image: &MetadataImage, visitor: &Visitor, topic: &TopicImage) -> Markup {
+    let min_isr = cluster.config().get(keys::MIN_INSYNC_REPLICAS);
+    html! {
+        @if cluster.is_internal(&topic.name) { " " span.tag { "internal" } }
+        @if cluster.is_mirrored(topic) { " " span.tag { "mirrored" } }
+        @if let Some(worst) = worst_problem(image, topic, min_isr, visitor) { " " (unhealthy::state(worst)) }
+    }
+}
+
+/// Renders a topic's record count, which is only an upper limit if the topic is compacted.
+pub(super) fn record_count(cluster: &Cluster, visitor: &Visitor, topic: &str, records: Option<i64>) -> Markup {
+    let is_compacted =
+        visitor.may(Permission::DescribeTopicConfigs(topic)) && cluster.topic_config(topic).is_compacted();
+    or_dash(records.map(|records| html! { @if is_compacted && records > 0 { "≤ " } (count(records)) }))
 }
 
 pub(super) fn replication_factor(topic: &TopicImage) -> usize {
@@ -157,3 +172,6 @@ fn worst_problem(
         .map(|entry| entry.restrict(|permission| visitor.may(permission)).problem)
         .min()
 }
+
+pub(super) const COUNT_NOTE: &str = "Records are counted from the start offset to the end offset, which includes transaction markers, \
+    aborted records and records that compaction has removed.";

@@ -19,7 +19,7 @@ use crate::survey::SurveyResult;
 pub(crate) use chart::{Chart, Series, sparkline};
 pub(crate) use paging::Paging;
 pub(crate) use payload::{PayloadStyle, PayloadView};
-pub(crate) use schema::{editable_schema, schema_difference, schema_text};
+pub(crate) use schema::{indent_json, schema_difference, schema_text};
 pub(crate) use units::{bytes, count, duration, parse_time, plural, rate, time};
 
 /// Client-supplied text, truncated to a number of characters. Control and bidirectional control characters are escaped.

@@ -17,8 +17,12 @@ pub(crate) struct PayloadView<'a>(pub(crate) Option<&'a Payload>, pub(crate) Pay
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PayloadStyle {
-    /// The payload is shown in a table row.
+    /// The start of the payload is shown on one line of a table.
     Line,
+    /// The payload is shown in running text, with its line breaks.
+    Inline,
+    /// Like `Block`, for the expanded row of a table, which omits the raw bytes and most of a hex dump.
+    Excerpt,
     /// The payload is shown on its own page.
     Block,
 }
@@ -30,26 +34,56 @@ enum Content<'a> {
     Binary,
 }
 
+impl PayloadStyle {
+    fn is_block(self) -> bool {
+        matches!(self, Self::Excerpt | Self::Block)
+    }
+
+    fn hex_bytes_max(self) -> usize {
+        match self {
+            Self::Line => 32,
+            Self::Inline | Self::Excerpt => 256,
+            Self::Block => 16 << 10,
+        }
+    }
+}
+
 impl Render for PayloadView<'_> {
     fn render(&self) -> Markup {
         let Self(Some(payload), style) = *self else {
             return html! { span.faint { "null" } };
         };
-        html! {
-            @match (payload.decoding.as_deref(), style) {
-                (Some(Decoding::Done { format, content, .. }), PayloadStyle::Line) => { (render_bytes(content, style)) " " span.tag { (format) } },
-                (Some(Decoding::Done { format, origin, schema, content }), PayloadStyle::Block) => {
-                    p {
-                        span.tag { (format) } " "
-                        @if let Some(schema) = schema { a href=(schema_url(schema)) { (Name(origin, 1000)) } } @else if !origin.is_empty() { (Name(origin, 1000)) }
+        match payload.decoding.as_deref() {
+            Some(Decoding::Done {
+                format,
+                origin,
+                schema,
+                content,
+            }) => {
+                let (_, body, shown_bytes) = render_content(content, style);
+                // The size is that of the stored bytes, not that of their decoded form.
+                let size = bytes(payload.len as f64);
+                let is_truncated = shown_bytes < content.len;
+                html! {
+                    @if style.is_block() {
+                        p.faint {
+                            (format) ", " (size)
+                            @if let Some(schema) = schema { " · " a href=(schema_url(schema)) { (Name(origin, 1000)) } }
+                            @else if !origin.is_empty() { " · " (Name(origin, 1000)) }
+                            @if is_truncated { "; only the start is shown" }
+                        }
+                        (body)
+                        @if style == PayloadStyle::Block { details { summary { "Raw bytes" } (render_bytes(payload, style)) } }
+                    } @else {
+                        (body) " " span.tag { (format) @if is_truncated { ", " (size) } }
                     }
-                    (render_bytes(content, style))
-                    details { summary { "Raw bytes" } (render_bytes(payload, style)) }
-                },
-                (Some(Decoding::Failed(_)), PayloadStyle::Line) => { (render_bytes(payload, style)) " " span.tag.warn { "not decoded" } },
-                (Some(Decoding::Failed(reason)), PayloadStyle::Block) => { p.notice.warn { (Name(reason, 1000)) } (render_bytes(payload, style)) },
-                (Some(Decoding::Pending(_)) | None, _) => (render_bytes(payload, style)),
+                }
             }
+            Some(Decoding::Failed(reason)) if style.is_block() => {
+                html! { p.notice.warn { (Name(reason, 1000)) } (render_bytes(payload, style)) }
+            }
+            Some(Decoding::Failed(_)) => html! { (render_bytes(payload, style)) " " span.tag.warn { "not decoded" } },
+            Some(Decoding::Pending(_)) | None => render_bytes(payload, style),
         }
     }
 }
@@ -62,35 +96,44 @@ fn schema_url(schema: &SchemaLink) -> String {
     url("/schema", &[("id", &id), ("name", &schema.subject)])
 }
 
+/// Renders a payload as it is stored, with its kind and size.
 fn render_bytes(payload: &Payload, style: PayloadStyle) -> Markup {
-    if payload.len == 0 {
-        return html! { span.faint { "empty" } };
-    }
-    let content = content_of(payload);
-    let shown_bytes = match (&content, style) {
-        (Content::Binary, PayloadStyle::Line) => payload.bytes.len().min(HEX_LINE_BYTES),
-        (Content::Binary, PayloadStyle::Block) => payload.bytes.len().min(HEX_BLOCK_BYTES),
-        _ => payload.bytes.len(),
-    };
-    let (kind, body) = match content {
-        Content::Json(text) => ("JSON", highlight_json(text, style, DEPTH_MAX)),
-        Content::Text(text) => ("text", html! { (text.replace(ESCAPE, "␛")) }),
-        Content::Binary => ("binary", html! { (hex(&payload.bytes[..shown_bytes], style)) }),
-    };
+    let (kind, body, shown_bytes) = render_content(payload, style);
     let is_truncated = shown_bytes < payload.len;
     let size = bytes(payload.len as f64);
     html! {
-        @match style {
-            PayloadStyle::Line => {
-                code.payload { (body) @if is_truncated { "…" } }
-                @if is_truncated || content == Content::Binary { " " span.tag { (kind) ", " (size) } }
-            },
-            PayloadStyle::Block => {
-                p.faint { (kind) ", " (size) @if is_truncated { "; the first " (bytes(shown_bytes as f64)) " are shown" } }
-                pre.payload.hex[content == Content::Binary] tabindex="0" { code { (body) } }
-            },
+        @if payload.len == 0 {
+            (body)
+        } @else if style.is_block() {
+            p.faint { (kind) ", " (size) @if is_truncated { "; the first " (bytes(shown_bytes as f64)) " are shown" } }
+            (body)
+        } @else {
+            (body) @if is_truncated || kind == BINARY { " " span.tag { (kind) ", " (size) } }
         }
     }
+}
+
+/// Returns the kind of a payload's content, its markup, and the number of bytes that the markup shows.
+fn render_content(payload: &Payload, style: PayloadStyle) -> (&'static str, Markup, usize) {
+    let content = content_of(payload);
+    let shown_bytes = match content {
+        Content::Binary => payload.bytes.len().min(style.hex_bytes_max()),
+        Content::Json(text) | Content::Text(text) if style == PayloadStyle::Line => {
+            text.floor_char_boundary(LINE_BYTES)
+        }
+        Content::Json(text) | Content::Text(text) => text.len(),
+    };
+    let (kind, body) = match content {
+        Content::Json(text) => ("JSON", highlight_json(&text[..shown_bytes], style, DEPTH_MAX)),
+        Content::Text(text) => ("text", html! { (text[..shown_bytes].replace(ESCAPE, "␛")) }),
+        Content::Binary => (BINARY, html! { (hex(&payload.bytes[..shown_bytes], style)) }),
+    };
+    let markup = html! {
+        @if payload.len == 0 { span.faint { "empty" } }
+        @else if style.is_block() { pre.payload.hex[kind == BINARY] tabindex="0" { code { (body) } } }
+        @else { code.payload { (body) @if shown_bytes < payload.len { "…" } } }
+    };
+    (kind, markup, shown_bytes)
 }
 
 fn content_of(payload: &Payload) -> Content<'_> {
@@ -146,7 +189,7 @@ pub(super) fn spaced_tokens(text: &str, style: PayloadStyle, depth_max: usize) -
         let closes = matches!(token, "}" | "]");
         depth = (depth + usize::from(has_opened)).saturating_sub(usize::from(closes));
         let gap = match before {
-            _ if style == PayloadStyle::Block && (has_opened != closes || before == ",") => {
+            _ if style.is_block() && (has_opened != closes || before == ",") => {
                 format!("\n{}", "  ".repeat(depth.min(depth_max)))
             }
             ":" | "," => " ".to_owned(),
@@ -211,9 +254,10 @@ fn hex(bytes: &[u8], style: PayloadStyle) -> String {
             characters.collect::<String>()
         )
     };
-    match style {
-        PayloadStyle::Line => pairs(bytes),
-        PayloadStyle::Block => bytes.chunks(16).enumerate().map(line).collect(),
+    if style.is_block() {
+        bytes.chunks(16).enumerate().map(line).collect()
+    } else {
+        pairs(bytes)
     }
 }
 
@@ -221,8 +265,8 @@ const PUNCTUATION: [char; 6] = ['{', '}', '[', ']', ':', ','];
 /// The maximum indentation depth for JSON. Without this limit, a value of only brackets would expand to megabytes of
 /// spaces.
 const DEPTH_MAX: usize = 12;
-const HEX_LINE_BYTES: usize = 32;
-const HEX_BLOCK_BYTES: usize = 16 << 10;
+const LINE_BYTES: usize = 400;
+const BINARY: &str = "binary";
 const ESCAPE: char = '\x1b';
 
 #[cfg(test)]

@@ -59,7 +59,7 @@ pub(crate) fn schema_difference(old: &str, new: &str) -> Markup {
 }
 
 /// Indents JSON, and leaves other text unchanged.
-pub(crate) fn editable_schema(text: &str) -> String {
+pub(crate) fn indent_json(text: &str) -> String {
     if is_json(text) {
         spaced_tokens(text, PayloadStyle::Block, DEPTH_MAX)
             .map(|(gap, token)| gap + token)
@@ -71,7 +71,7 @@ pub(crate) fn editable_schema(text: &str) -> String {
 
 /// Indents JSON, and escapes the characters that are invisible or change the direction of the text.
 fn readable_text(text: &str) -> String {
-    let text = editable_schema(text);
+    let text = indent_json(text);
     let mut readable = String::with_capacity(text.len());
     for character in text.chars() {
         if character.is_control() && !matches!(character, '\n' | '\r' | '\t') || is_bidi_control(character) {
