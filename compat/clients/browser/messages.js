@@ -8,9 +8,10 @@ const { judge, shows, tool } = require("./visitor.js");
 /** @typedef {import("playwright-core").Page} Page */
 
 const MARKUP = "</textarea><script>alert(1)</script>";
+const TRACE = "java.lang.IllegalStateException: no stock\n\tat shop.Stock.reserve(Stock.java:41)\n\tat shop.Till.sell(Till.java:17)";
 const RECORDS = [
   { partition: 0, key: 3990, value: { city: "Zürich", total: 129.5, note: MARKUP }, headers: { source: "shop" } },
-  { partition: 1, key: 3991, value: { city: "Graz", total: 240, lines: [{ item: "rope", count: 2 }] } },
+  { partition: 1, key: 3991, value: { city: "Graz", total: 240, lines: [{ item: "rope", count: 2 }] }, headers: { "dlq:trace": TRACE } },
   { partition: 1, key: 3992, value: { city: "Bozen", total: 8 } },
   { partition: 2, key: 3993, value: "089601120474656e741a020801", valueFormat: "hex" },
   {
@@ -18,7 +19,7 @@ const RECORDS = [
     key: "",
     keyFormat: "text",
     value: `\none\r\ntwo\r${MARKUP}`,
-    headers: [{ key: "a:b", value: null }, { key: "trace", value: "00ff0a", valueFormat: "hex" }, { key: "pad", value: " x " }],
+    headers: [{ key: "a:b", value: null }, { key: "trace", value: "00ff0a", valueFormat: "hex" }, { key: "pad", value: " x\r\n\ny " }],
   },
 ];
 
@@ -35,6 +36,7 @@ async function press(page, role, name) {
 /** @param {Page} page */
 async function searchAndDownload(page) {
   await page.goto("/topics/sales/messages");
+  await page.getByText("More options").click();
   await page.getByLabel("Partitions").fill("0,1");
   await page.getByLabel("Key format").selectOption("int64");
   await page.getByLabel("Filter on fields").fill("total > 100");
@@ -49,7 +51,11 @@ async function searchAndDownload(page) {
     const box = await cell.boundingBox();
     assert.ok(box && box.x + box.width <= 360, "a cell is off screen");
   }
-  await judge(page, { wide: "filter", phone: "phone-messages", isWhole: true });
+  await page.locator("td summary", { hasText: "Graz" }).click();
+  assert.match(await page.locator("td [open] dd").last().innerText(), /no stock\n\tat shop/);
+  await judge(page);
+  await page.getByText("More options").click();
+  await judge(page, { wide: "filter", isWhole: true });
 
   const [file] = await Promise.all([page.waitForEvent("download"), page.getByText("Download the results").click()]);
   assert.equal(file.suggestedFilename(), "sales.jsonl");
@@ -73,11 +79,13 @@ async function resendAndEdit(page) {
   await shows(page, "Offset 2 of partition 2");
   assert.deepEqual(readLast(), original);
 
-  await page.goto("/topics/sales/messages/0/0?key_format=int64");
+  await page.goto("/topics/sales/messages/1/0?key_format=int64");
   await press(page, "link", "Resend or edit");
   await judge(page, { wide: "resend", isWhole: true });
   await page.getByRole("textbox", { name: "Topic" }).fill("refunds");
   await page.getByRole("textbox", { name: "Value", exact: true }).fill('{"total":1}');
+  const headerField = page.getByRole("textbox", { name: "Headers" });
+  await headerField.fill((await headerField.inputValue()).replace("no stock", "retried"));
   await page.getByLabel("Key", { exact: true }).fill("seven");
   await press(page, "button", "Produce");
   await shows(page, "it is not a 64-bit integer", "[role=alert]");
@@ -85,7 +93,7 @@ async function resendAndEdit(page) {
   await press(page, "button", "Produce");
   await shows(page, "Message produced.");
   const { key, value, headers } = JSON.parse(tool("consume refunds --until-end --json --key-format int64"));
-  assert.deepEqual([key, value, headers], [7, { total: 1 }, [{ key: "source", value: "shop" }]]);
+  assert.deepEqual([key, value, headers], [7, { total: 1 }, [{ key: "dlq:trace", value: TRACE.replace("no stock", "retried") }]]);
 }
 
 /** @param {Page} page */

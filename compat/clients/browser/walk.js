@@ -80,14 +80,16 @@ async function produceAndFollow(page, browser) {
   await shows(page, "Message produced.");
   await shows(page, /JSON.*"lines": \[\s+1,/s);
   await shows(page, MARKUP, "pre");
-  await shows(page, MARKUP, "td");
+  await shows(page, MARKUP, "dd");
   await judge(page);
   const [file] = await Promise.all([page.waitForEvent("download"), link(page, "Download").click()]);
   assert.match(file.suggestedFilename(), /^notes-\d-0\.bin$/);
 
   await shows(follower, MARKUP, "td");
+  await follower.locator("td summary").click();
   tool("console-producer --topic notes", Buffer.from([0, 1, 0x3c, 0x0a]));
   await shows(follower, "00 01 3c binary");
+  assert.deepEqual(await follower.locator("td [open] dd").allInnerTexts(), [MARKUP]);
   await judge(follower);
   for (const tab of [page, follower]) assert.equal(await tab.locator("main img, main script").count(), 0);
   await follower.close();
@@ -95,8 +97,12 @@ async function produceAndFollow(page, browser) {
 
 async function findMessages(page) {
   await page.goto("/topics/orders/messages");
-  await judge(page, { wide: "messages" });
+  const { y } = await page.locator("tbody tr").first().boundingBox();
+  assert.ok(y < 400, `the first message starts ${y} pixels down`);
+  await page.locator("td summary").nth(2).click();
+  await judge(page, { wide: "messages", phone: "phone-messages" });
   const search = async (from, at, partition, key) => {
+    if (!(await page.getByLabel("From").isVisible())) await page.getByText("More options").click();
     await page.getByLabel("From").selectOption(from);
     await page.getByLabel("Offset or time").fill(at);
     await page.getByLabel("Partition").fill(partition);
@@ -108,7 +114,7 @@ async function findMessages(page) {
   await search("offset", "5", "1", "");
   await go(page, link(page, "5"));
   await shows(page, "Offset 5 of partition 1");
-  await judge(page, { phone: "phone-message" });
+  await judge(page, { phone: "phone-message", isWhole: true });
   await page.goBack();
   await search("time", "1h", "", "ada-0");
   await shows(page, '"order": 4700', "tbody tr:first-child");
@@ -116,6 +122,7 @@ async function findMessages(page) {
   await go(page, link(page, "Newer"));
   assert.equal(await page.locator("tbody tr").count(), 50);
   await page.getByLabel("Contains text").fill('"ORDER":4711');
+  await page.getByText("More options").click();
   await page.getByLabel("Search in").selectOption("values");
   await page.getByLabel("Time limit").selectOption("5");
   await search("oldest", "", "", "");
@@ -131,6 +138,7 @@ async function readDecodedMessages(page) {
   await shows(page, /"customer": "Zoë".*Avro.*"name": "Alpine Post".*Protobuf.*"stars": 5.*JSON Schema.*00 00 00 00 63 02.*not decoded/s);
   await shows(page, "Cannot use schema ID 99", ".notice");
   await shows(page, "</td><script>alert(2)</script>", "td");
+  await page.locator("td summary").nth(3).click();
   await judge(page, { wide: "decoded", isWhole: true });
   await go(page, link(page, "1"));
   await shows(page, "</td><script>alert(2)</script>", "pre");
@@ -188,8 +196,11 @@ async function lookAtABroker(page) {
 async function configureAndExtend(page) {
   await page.goto("/topics/notes/configs");
   await page.getByLabel(/^Key/).selectOption("retention.ms");
-  await page.getByLabel("Value", { exact: true }).fill("3600000");
+  await page.getByLabel("Value", { exact: true }).fill("1h");
   await go(page, button(page, "Set"));
+  await shows(page, "retention.ms from 7d to 1h");
+  await judge(page, { wide: "reduce-retention" });
+  await go(page, button(page, "Apply and delete records"));
   await shows(page, /^retention\.ms36000001 htopic override6048000007 d\w+/, "tr");
   await judge(page, { wide: "configuration" });
   await go(page, link(page, "Add partitions"));
@@ -300,7 +311,7 @@ async function lookAtTheCluster(page) {
   await shows(page, /retention\.ms = 3600000/, "tr");
   await judge(page, { wide: "changes" });
   await page.goto("/topics");
-  await shows(page, /^orders3 × 3[\d.]+ KiB[1-9][\d.]*7 d\d+/, "tr");
+  await shows(page, /^orders3 × 3[1-9][\d,.]+ KiB[1-9][\d.]*7 d\d+/, "tr");
   await judge(page, { wide: "topics" });
   await go(page, link(page, "orders"));
   await shows(page, "invoicing");
@@ -351,6 +362,9 @@ async function troubled(page) {
   await shows(page, "cleanup.policy is compact");
   await page.goto("/topics/stock/messages");
   await shows(page, "has no leader");
+  await page.goto("/topics");
+  await shows(page, /^orders.*3 × 3[1-9]/, "tr");
+  assert.equal(await page.locator("tr", { hasText: /^stock/ }).locator("td").nth(2).innerText(), "–");
   await page.goto("/changes");
   await shows(page, /broker 3Fenced.*the controller/, "tr");
 }

@@ -114,7 +114,7 @@ fn write_command(name: &str, line: &str) -> Result<()> {
 
 /// Ensures that a program is on the `PATH`. As root on Debian, installs its package; otherwise fails with installation
 /// instructions.
-fn require(program: &str, package: &str) -> Result<()> {
+pub(crate) fn require(program: &str, package: &str) -> Result<()> {
     let present = || {
         let path = std::env::var_os("PATH").unwrap_or_default();
         std::env::split_paths(&path).any(|directory| directory.join(program).is_file())

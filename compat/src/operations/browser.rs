@@ -15,7 +15,7 @@ use klamm_testkit::{Connection, SchemaRegistry, join_streams_group, push_gauges,
 use klamm_types::Timestamp;
 
 use crate::case::CaseContext;
-use crate::external_tools::{commands, klamm};
+use crate::external_tools::{commands, klamm, require};
 use crate::identities::AUTHORIZER;
 use crate::node::{Implementation, Member, Quorum, Role, free_ports};
 use crate::program::Program;
@@ -41,6 +41,7 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
         let properties = [
             ("klamm.console.listeners", &*format!(":{console}")),
             ("klamm.console.users", users),
+            ("klamm.console.cluster.name", "Shop"),
             ("offsets.topic.num.partitions", "3"),
             ("transaction.state.log.num.partitions", "3"),
             ("share.coordinator.state.topic.num.partitions", "3"),
@@ -68,7 +69,20 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
     run_part("alone")?;
     members[0].kill()?;
     check_secured_node(context)?;
-    check_administration(context)
+    check_administration(context)?;
+    if context.options.record {
+        compress_screenshots()?;
+    }
+    Ok(())
+}
+
+/// Converts the screenshots to a palette, because the repository keeps every version of them.
+fn compress_screenshots() -> Result<()> {
+    require("pngquant", "pngquant")?;
+    Program::new("sh", &["-c", "pngquant --force --nofs --strip --ext .png 128 *.png"])
+        .directory(&layout::project().join("docs/console"))
+        .run_checked()?;
+    Ok(())
 }
 
 /// Creates a topic on `leader` with the records of confluent-kafka's serializers, and one record with an unknown schema ID.
