@@ -15,7 +15,7 @@ use crate::external_tools::Tool::{
 use crate::external_tools::apache_kafka::Release;
 use crate::hostile::{Row, half_open};
 use crate::node::{Implementation, Node};
-use crate::operations::{browser, keycloak, prometheus, quickstart, schema_registry};
+use crate::operations::{browser, keycloak, prometheus, quickstart, record_copy, schema_registry};
 use crate::replication::{experiments, mirroring};
 use crate::security::{
     access, acls, certificate_matrix, delegation_tokens, kerberos, kerberos_check, kerberos_login, oauth, quotas, sasl,
@@ -160,6 +160,7 @@ pub(crate) const CASES: &[Case] = &[
         &[ConfluentKafka, FranzGo, Kafkajs],
         schema_registry::check,
     ),
+    klamm("record-copy", &[ApacheKafka, ConfluentKafka], record_copy::check),
     klamm("half-open-connections", &[], half_open::check),
     klamm("half-open-handshakes", &[], half_open::check_handshakes),
     klamm("walk-through", &[ConfluentKafka], quickstart::check),

@@ -65,6 +65,7 @@ const CONCURRENT: &[Case] = &[
     ("lazy-directories", DEFAULT, Storage),
     ("codecs", DEFAULT, Storage),
     ("schema-registry", DEFAULT, Applications),
+    ("record-copy", DEFAULT, Applications),
 ];
 
 /// Cases that need an otherwise idle machine, because they have short timeouts or measure latency or throughput.

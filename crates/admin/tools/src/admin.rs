@@ -1,6 +1,8 @@
 //! Creates the tools' clients from their bootstrap servers and client properties.
 
-use klamm_client::{Admin, Client, ClientConfig, ClusterIdPin, Endpoint, EndpointKind};
+use std::time::Duration;
+
+use klamm_client::{Admin, Client, ClientConfig, ClusterIdPin, Endpoint, EndpointKind, RefusalDeadline};
 use klamm_config::Properties;
 use klamm_config_loader::{SecuritySettings, apply_client_timeouts};
 use klamm_io::Io;
@@ -88,6 +90,9 @@ pub(crate) fn client_config(
         });
     }
     config.detects_missing_sasl = true;
+    if properties.contains(FAILS_FAST_KEY) {
+        config.refusal_deadline = Some(RefusalDeadline::new(io.clock.monotonic().plus(REFUSAL_TIME_MAX)));
+    }
     let pin = properties.get(CLUSTER_ID_KEY).map(|id| ClusterIdPin::new(id.trim()));
     config.connection.expected_cluster_id = Some(pin.unwrap_or_default());
     config.connection.security = security;
@@ -97,6 +102,13 @@ pub(crate) fn client_config(
         return Err(to_failure(problems));
     }
     Ok(config)
+}
+
+/// Lets a client with these properties fail soon if no broker listens, unless the user has chosen how long it retries.
+pub(crate) fn fail_fast(properties: &mut Properties) {
+    if !properties.contains("default.api.timeout.ms") {
+        properties.set(FAILS_FAST_KEY, "true");
+    }
 }
 
 /// Validates a `host:port` list, as Kafka's tools do before they connect.
@@ -115,3 +127,7 @@ pub(crate) fn check_servers(servers: &str) -> Result<(), Failure> {
 pub(crate) const PARTITIONS_PER_PAGE: i32 = 2000;
 /// The client property with the expected cluster ID. Without it, a tool expects the ID of its first connection.
 pub(crate) const CLUSTER_ID_KEY: &str = "klamm.cluster.id";
+/// The marker of [`fail_fast`], which is no setting for users.
+const FAILS_FAST_KEY: &str = "klamm.internal.fails.fast";
+/// Allows for a node that a script has just started in the background.
+const REFUSAL_TIME_MAX: Duration = Duration::from_millis(500);

@@ -3,14 +3,6 @@
 use crate::options::{Opt, flag, integer, long, text};
 
 // Connections.
-/// Only for the help, because the option is removed before a tool parses its arguments.
-pub(crate) const PROFILE: Opt = text("profile", "name", "The profile to use instead of the selected one.");
-/// Only for the help, like [`PROFILE`].
-pub(crate) const CLIENT_PROPERTY: Opt = text(
-    "command-property",
-    "KEY=VALUE",
-    "A client property; -X for short. Can be repeated.",
-);
 pub(crate) const REQUIRED_BOOTSTRAP_SERVER: Opt = text(
     "bootstrap-server",
     "server to connect to",

@@ -5,6 +5,7 @@ use std::io;
 
 use klamm_client::ClientError;
 use klamm_registry_client::RegistryError;
+use klamm_types::ErrorCode;
 
 pub(crate) type Outcome = Result<(), Failure>;
 
@@ -13,6 +14,8 @@ pub(crate) type Outcome = Result<(), Failure>;
 pub(crate) enum Failure {
     /// An invalid command line. The message and the option table go to standard error.
     Usage(String),
+    /// One of Klamm's own commands must print its help, which starts with this description.
+    Help(String),
     /// An error whose message goes to standard error.
     Message(String),
     /// The command line uses an option from an older Kafka version. The message names the option that replaces it.
@@ -54,6 +57,11 @@ impl Failure {
     pub(crate) fn usage(text: impl Into<String>) -> Self {
         Self::Usage(text.into())
     }
+
+    /// Returns whether the user lacks a permission on the cluster resource.
+    pub(crate) fn is_cluster_denial(&self) -> bool {
+        matches!(self, Self::Client(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED))
+    }
 }
 
 impl From<ClientError> for Failure {
@@ -80,7 +88,7 @@ impl From<io::Error> for Failure {
 impl std::fmt::Display for Failure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Usage(text) | Self::Message(text) | Self::Replaced(text) => f.write_str(text),
+            Self::Usage(text) | Self::Help(text) | Self::Message(text) | Self::Replaced(text) => f.write_str(text),
             Self::Reported | Self::Done | Self::Exit(_) => Ok(()),
             Self::Client(error) => error.fmt(f),
             Self::Io(error) => error.fmt(f),

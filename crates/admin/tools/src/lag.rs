@@ -34,7 +34,7 @@ pub(crate) const OPTIONS: &[Opt] = &[
 const ABOUT: &str = "Shows consumer lag in records and in seconds.";
 
 pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome {
-    let options = Options::parse(OPTIONS, args)?;
+    let options = Options::parse_own(OPTIONS, args)?;
     options.handle_help_and_version(ABOUT, terminal)?;
     let properties = properties::from_option(&options, "command-config", terminal)?;
     let servers = options.value("bootstrap-server")?.unwrap_or_default();

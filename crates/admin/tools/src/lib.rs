@@ -59,6 +59,7 @@ mod mirror;
 mod offset_deletion;
 mod offset_reset;
 mod options;
+mod own_command;
 mod producer_config;
 mod producer_perf_test;
 mod progress;

@@ -188,17 +188,19 @@ impl LineSplitter {
     /// Appends `bytes` to the input, and returns the lines that are now complete.
     pub(crate) fn push(&mut self, bytes: &[u8]) -> Vec<Vec<u8>> {
         let mut lines = Vec::new();
-        for byte in bytes {
-            let is_crlf = std::mem::take(&mut self.is_after_return) && *byte == b'\n';
-            match byte {
-                b'\n' if is_crlf => {}
-                b'\n' | b'\r' => {
-                    self.is_after_return = *byte == b'\r';
-                    lines.push(std::mem::take(&mut self.partial_line));
-                }
-                byte => self.partial_line.push(*byte),
+        let mut start = 0;
+        for end in memchr::memchr2_iter(b'\n', b'\r', bytes) {
+            let is_crlf = self.is_after_return && end == start && bytes[end] == b'\n';
+            if !is_crlf {
+                let mut line = std::mem::take(&mut self.partial_line);
+                line.extend_from_slice(&bytes[start..end]);
+                lines.push(line);
             }
+            self.is_after_return = bytes[end] == b'\r';
+            start = end + 1;
         }
+        self.is_after_return &= start == bytes.len();
+        self.partial_line.extend_from_slice(&bytes[start..]);
         lines
     }
 
@@ -275,6 +277,7 @@ mod tests {
         assert_eq!(all, ["a", "b", "", "c"].map(str::as_bytes));
         assert_eq!(lines.finish(), Some(b"d".to_vec()));
         assert_eq!(lines.finish(), None);
+        assert_eq!(lines.push(b"\ne\r\n\n"), ["", "e", ""].map(str::as_bytes));
     }
 
     #[test]

@@ -2,13 +2,14 @@
 //!
 //! Accepts `--name value`, `--name=value` and, as jopt does, `-name`. Abbreviations are not accepted, because Kafka
 //! disables them. An option that takes a value consumes the next argument, whatever it looks like. Help is a two-column
-//! table on standard error.
+//! table on standard error. Klamm's own commands with such options accept the same syntax, but their help and errors are in
+//! the style of [`crate::own_command`].
 
 use std::fmt::Write as _;
 
 use klamm_metadata::KAFKA_VERSION;
 
-use crate::failure::{Failure, Outcome, bail_usage, failure};
+use crate::failure::{Failure, Outcome, bail, bail_usage, failure};
 use crate::suggestion;
 use crate::terminal::Terminal;
 
@@ -70,6 +71,8 @@ pub(crate) struct Options {
     given: Vec<(&'static str, Option<String>)>,
     arguments: Vec<String>,
     is_empty: bool,
+    /// Whether the command is one of Klamm's own.
+    is_own: bool,
 }
 
 /// Options that older guides mention, with advice on what to use instead.
@@ -88,11 +91,21 @@ pub(crate) const VERSION: Opt = flag("version", "Print the Kafka version that th
 impl Options {
     /// Parses `args` according to `table`. Error messages match jopt's.
     pub(crate) fn parse(table: &'static [Opt], args: &[String]) -> Result<Self, Failure> {
+        Self::parse_in_style(table, args, false)
+    }
+
+    /// Like [`Options::parse`], for a command that Kafka does not have.
+    pub(crate) fn parse_own(table: &'static [Opt], args: &[String]) -> Result<Self, Failure> {
+        Self::parse_in_style(table, args, true)
+    }
+
+    fn parse_in_style(table: &'static [Opt], args: &[String], is_own: bool) -> Result<Self, Failure> {
         let mut options = Self {
             table,
             given: Vec::new(),
             arguments: Vec::new(),
             is_empty: args.is_empty(),
+            is_own,
         };
         let mut rest = args.iter().peekable();
         while let Some(arg) = rest.next() {
@@ -114,11 +127,11 @@ impl Options {
                 (_, Some(value)) => Some(value),
                 (ValueKind::OptionalText, None) => rest.next_if(|next| option_text(next).is_none()).cloned(),
                 (ValueKind::OptionalLong, None) => rest.next_if(|next| next.parse::<i64>().is_ok()).cloned(),
-                (_, None) => Some(
-                    rest.next()
-                        .cloned()
-                        .ok_or_else(|| failure!("Option {} requires an argument", option.name))?,
-                ),
+                (_, None) => match rest.next() {
+                    Some(value) => Some(value.clone()),
+                    None if is_own => bail_usage!("a value is required for '--{name}' but none was supplied"),
+                    None => bail!("Option {name} requires an argument"),
+                },
             };
             options.given.push((option.name, value));
         }
@@ -134,6 +147,9 @@ impl Options {
     }
 
     fn find_option(&self, arg: &str, name: &str) -> Result<Opt, Failure> {
+        if self.is_own && arg == "-h" {
+            return Ok(HELP);
+        }
         let known = self.table.iter().chain([&HELP, &VERSION]).find(|o| o.name == name);
         known.copied().ok_or_else(|| {
             if let Some((_, advice)) = REMOVED_OPTIONS.iter().find(|(old, _)| *old == name) {
@@ -147,8 +163,18 @@ impl Options {
                 &name[..name.chars().next().map_or(0, char::len_utf8)]
             };
             let names = self.table.iter().chain([&HELP, &VERSION]).map(|option| option.name);
-            let hint = suggestion::closest(name, names).map(|name| format!("\nDid you mean --{name}?"));
-            let hint = hint.unwrap_or_default();
+            let similar = suggestion::closest(name, names);
+            if self.is_own {
+                let tip = similar.map(|name| format!("\n\n  tip: a similar argument exists: '--{name}'"));
+                let option = arg.split('=').next().unwrap_or_default();
+                return Failure::Usage(format!(
+                    "unexpected argument '{option}' found{}",
+                    tip.unwrap_or_default()
+                ));
+            }
+            let hint = similar
+                .map(|name| format!("\nDid you mean --{name}?"))
+                .unwrap_or_default();
             failure!("{reported_name} is not a recognized option{hint}")
         })
     }
@@ -157,7 +183,8 @@ impl Options {
     /// code 1), then `--version`.
     pub(crate) fn handle_help_and_version(&self, about: &str, terminal: &mut Terminal<'_>) -> Outcome {
         if self.is_empty || self.has("help") {
-            return Err(Failure::usage(about));
+            let show = if self.is_own { Failure::Help } else { Failure::Usage };
+            return Err(show(about.to_owned()));
         }
         if self.has("version") {
             terminal.line(KAFKA_VERSION)?;
@@ -190,6 +217,7 @@ impl Options {
         let first = values.next();
         match values.next() {
             None => Ok(first),
+            Some(_) if self.is_own => bail_usage!("the argument '--{name}' cannot be used multiple times"),
             Some(_) => Err(failure!(
                 "Found multiple arguments for option {name}, but you asked for only one"
             )),
@@ -206,10 +234,12 @@ impl Options {
 
     /// Parses an option's value as a number, with jopt's error message.
     pub(crate) fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, Failure> {
-        let parse = |value: &str| {
-            value
-                .parse()
-                .map_err(|_| failure!("Cannot parse argument '{value}' of option {name}"))
+        let parse = |value: &str| match value.parse() {
+            Ok(number) => Ok(number),
+            Err(_) if self.is_own => {
+                bail_usage!("invalid value '{value}' for '--{name}': expected a whole number in its range")
+            }
+            Err(_) => bail!("Cannot parse argument '{value}' of option {name}"),
         };
         self.value(name)?.map(parse).transpose()
     }
@@ -227,6 +257,7 @@ impl Options {
     pub(crate) fn require(&self, names: &[&str]) -> Outcome {
         match names.iter().find(|name| !self.has(name)) {
             None => Ok(()),
+            Some(name) if self.is_own => bail_usage!("the required argument '--{name}' was not provided"),
             Some(name) => Err(Failure::usage(format!("Missing required argument \"[{name}]\""))),
         }
     }
@@ -265,6 +296,7 @@ impl Options {
         }
         match others.iter().find(|other| self.has(other)) {
             None => Ok(()),
+            Some(other) if self.is_own => bail_usage!("the argument '--{used}' cannot be used with '--{other}'"),
             Some(other) => Err(Failure::usage(format!(
                 "Option \"[{used}]\" can't be used with option \"[{other}]\""
             ))),

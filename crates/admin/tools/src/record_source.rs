@@ -3,14 +3,17 @@
 use std::time::Duration;
 
 use klamm_client::{
-    Client, ClientError, ConsumedRecord, ConsumerConfig, GroupConsumer, PartitionConsumer, StartOffset, requests,
+    Client, ClientError, ConsumedRecord, ConsumerConfig, GroupConsumer, PartitionConsumer, StartOffset, Target,
+    requests,
 };
 use klamm_config::Properties;
 use klamm_io::{Monotonic, time};
-use klamm_types::{ErrorCode, TopicPartition};
+use klamm_protocol::messages::metadata_response::MetadataResponseTopic;
+use klamm_types::{ErrorCode, TopicPartition, Uuid};
 
 use crate::consumer_config;
 use crate::failure::{Failure, Outcome, bail};
+use crate::terminal::printable;
 use crate::topic_filter::TopicFilter;
 
 pub(crate) struct RecordSource {
@@ -19,6 +22,14 @@ pub(crate) struct RecordSource {
     consumer: Consumer,
     subscription: Option<Subscription>,
     next_refresh: Monotonic,
+    required_topic: Option<RequiredTopic>,
+}
+
+/// A topic whose deletion ends the consumption. Kafka's consumers keep waiting instead.
+struct RequiredTopic {
+    name: String,
+    /// The ID from the first check.
+    id: Option<Uuid>,
 }
 
 /// The topics whose partitions are consumed, including those that appear later.
@@ -61,11 +72,20 @@ impl RecordSource {
             config,
             subscription: None,
             next_refresh: Monotonic::default(),
+            required_topic: None,
         }
     }
 
     pub(crate) fn subscribe(&mut self, subscription: Subscription) {
         self.subscription = Some(subscription);
+    }
+
+    /// Makes the polls fail once `topic` is deleted, even if it is created again.
+    pub(crate) fn require_topic(&mut self, topic: &str) {
+        self.required_topic = Some(RequiredTopic {
+            name: topic.to_owned(),
+            id: None,
+        });
     }
 
     /// Adds a partition, unless it is assigned already or a group assigns the partitions.
@@ -85,13 +105,22 @@ impl RecordSource {
             .clamp(REFRESH_INTERVAL_MIN, REFRESH_INTERVAL_MAX);
         self.mark_polled();
         if self.now() >= self.next_refresh {
+            if let Some(topic) = &mut self.required_topic {
+                Box::pin(topic.check(&self.client)).await?;
+            }
             Box::pin(self.refresh()).await?;
             self.next_refresh = self.now().plus(interval);
         }
-        Ok(match &mut self.consumer {
-            Consumer::Partitions(consumer) => consumer.poll(limit.min(interval)).await?,
-            Consumer::Group(consumer) => consumer.poll(limit.min(interval)).await?,
-        })
+        let polled = match &mut self.consumer {
+            Consumer::Partitions(consumer) => consumer.poll(limit.min(interval)).await,
+            Consumer::Group(consumer) => consumer.poll(limit.min(interval)).await,
+        };
+        if polled.is_err()
+            && let Some(topic) = &mut self.required_topic
+        {
+            Box::pin(topic.check(&self.client)).await?;
+        }
+        Ok(polled?)
     }
 
     /// Like [`Self::poll`], but returns `None` at the end offsets. With end offsets, it fails if no partition advances within
@@ -223,6 +252,31 @@ impl RecordSource {
     }
 }
 
+impl RequiredTopic {
+    async fn check(&mut self, client: &Client) -> Outcome {
+        if self.is_missing(client).await {
+            // The broker's metadata may be stale.
+            time::sleep(REFRESH_INTERVAL_MIN).await;
+            if self.is_missing(client).await {
+                bail!(
+                    "Topic {} was deleted. If it is created again, repeat the command.",
+                    printable(&self.name)
+                );
+            }
+        }
+        Ok(())
+    }
+
+    async fn is_missing(&mut self, client: &Client) -> bool {
+        probe_topic(client, &self.name)
+            .await
+            .is_some_and(|found| match ErrorCode(found.error_code) {
+                ErrorCode::NONE => *self.id.get_or_insert(found.topic_id) != found.topic_id,
+                code => code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+            })
+    }
+}
+
 impl Subscription {
     /// Returns the sorted names and partition counts of the topics. A named topic that does not exist has no partitions.
     async fn find_topics(&self, client: &Client) -> Result<Vec<(String, usize)>, Failure> {
@@ -271,6 +325,14 @@ pub(crate) async fn count_partitions(client: &Client, topic: &str, creates: bool
     }
 }
 
+/// Describes a topic with one short attempt, or returns `None`, so that an outage does not fail a running command.
+pub(crate) async fn probe_topic(client: &Client, topic: &str) -> Option<MetadataResponseTopic> {
+    let request = requests::metadata(Some([topic]), false);
+    let response = time::timeout(PROBE_TIMEOUT, client.send_once(Target::Any, &request)).await;
+    response.ok()?.ok()?.topics.pop()
+}
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) const AUTO_CREATION_TIME_MAX: Duration = Duration::from_secs(3);
 /// The timeout of `close` in Java's consumer, which is half of its `default.api.timeout.ms`.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);

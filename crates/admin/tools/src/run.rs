@@ -6,11 +6,11 @@ use std::process::ExitCode;
 use klamm_config_loader::LocalSource;
 use klamm_io::{Io, LocalBoxFuture};
 
-use crate::catalog::{CommandLine, Tool, command_line_of, dispatch};
-use crate::common_options::{CLIENT_PROPERTY, PROFILE};
+use crate::catalog::{CommandLine, command_line_of, dispatch};
 use crate::connection::tool_arguments::supply_cluster;
 use crate::failure::Failure;
-use crate::options::{Opt, Options, help_table};
+use crate::options::{Opt, help_table};
+use crate::own_command::OwnCommand;
 use crate::terminal::Terminal;
 use crate::{acls, java, verbs};
 
@@ -62,33 +62,20 @@ async fn execute_and_report(tool: &str, args: &[String], terminal: &mut Terminal
         Ok(args) => args,
         Err(failure) => return report_failure(&failure, &[], terminal),
     };
-    let Err(failure) = dispatch(tool, args, terminal).await else {
-        return 0;
+    let own_command = OwnCommand::find(tool, args);
+    if own_command.as_ref().is_some_and(|command| !command.waits(args)) {
+        terminal.target.get_or_insert_default().fails_fast = true;
+    }
+    let outcome = match (dispatch(tool, args, terminal).await, own_command) {
+        (Err(failure), Some(command)) => command.present(failure, args, terminal),
+        (outcome, _) => outcome,
     };
     let table: &[Opt] = match command_line_of(tool) {
-        Some(CommandLine::Options(table) | CommandLine::Actions(table, _)) => table,
+        Some(CommandLine::Options(table)) => table,
         Some(CommandLine::Acls) => acls::options(args),
         _ => &[],
     };
-    if let Failure::Usage(text) = &failure
-        && is_own_help_request(tool, table, args)
-    {
-        return u8::from(
-            write!(
-                terminal.out,
-                "{text}\n{}",
-                help_table(&[table, &[PROFILE, CLIENT_PROPERTY]].concat())
-            )
-            .is_err(),
-        );
-    }
-    report_failure(&failure, table, terminal)
-}
-
-/// Returns whether the arguments request the help of a tool that Kafka does not have. Kafka's tools treat `--help` as an error.
-fn is_own_help_request(tool: &str, table: &'static [Opt], args: &[String]) -> bool {
-    Tool::find(tool).is_some_and(|tool| tool.script_name().is_none())
-        && Options::parse(table, args).is_ok_and(|options| options.has("help"))
+    outcome.map_or_else(|failure| report_failure(&failure, table, terminal), |()| 0)
 }
 
 /// Prints a failure and returns its exit code.

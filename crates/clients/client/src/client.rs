@@ -17,7 +17,9 @@ use parking_lot::Mutex;
 
 use crate::outage::{OutageCallback, OutageMonitor};
 use crate::retry::Retry;
-use crate::{ClientError, ClusterView, Connection, ConnectionConfig, UnknownView, open_with_retries, requests};
+use crate::{
+    ClientError, ClusterView, Connection, ConnectionConfig, RefusalDeadline, UnknownView, open_with_retries, requests,
+};
 
 /// The bootstrap servers, timeouts and retry settings of a client.
 #[derive(Clone, Debug)]
@@ -35,6 +37,8 @@ pub struct ClientConfig {
     pub detects_missing_sasl: bool,
     /// The number of retries of a failed authentication. A client with retries also opens one connection per node at a time.
     pub authentication_retries: u32,
+    /// Without a deadline, refused connections are retried until the call timeout, as in Kafka.
+    pub refusal_deadline: Option<RefusalDeadline>,
 }
 
 /// Whether the bootstrap servers are brokers or controllers.
@@ -117,6 +121,7 @@ impl ClientConfig {
             on_outage: None,
             detects_missing_sasl: false,
             authentication_retries: 0,
+            refusal_deadline: None,
         }
     }
 }
@@ -371,6 +376,7 @@ impl Client {
             }
         }
         let mut are_all_unresolved = !self.0.state.lock().has_connected && !candidates.is_empty();
+        let mut are_all_refused = !candidates.is_empty();
         let mut failure = ClientError::Timeout("no bootstrap server is configured".to_owned());
         let is_only_candidate = candidates.len() == 1;
         let mut attempts: VecDeque<(Endpoint, bool)> = candidates
@@ -395,9 +401,16 @@ impl Client {
                 Ok(connection) => return Ok(connection),
                 Err(error) => {
                     are_all_unresolved &= matches!(error, ClientError::UnknownHost { .. });
+                    are_all_refused &= error.is_connection_refused();
                     failure = error;
                 }
             }
+        }
+        let now = self.0.io.clock.monotonic();
+        let deadline = self.0.config.refusal_deadline.as_ref();
+        if are_all_refused && deadline.is_some_and(|deadline| deadline.has_expired(now)) {
+            let servers = Vec::from_iter(self.0.config.bootstrap.iter().map(Endpoint::to_string));
+            return Err(ClientError::NoListener(servers.join(",")));
         }
         // Like Kafka's clients, a new client fails immediately if none of the bootstrap host names resolves, because the
         // names may be misspelled.
@@ -453,6 +466,9 @@ impl Client {
         let connection = self.0.outage_monitor.watch(io, endpoint, connecting).await?;
         let mut state = self.0.state.lock();
         state.has_connected = true;
+        if let Some(deadline) = &config.refusal_deadline {
+            deadline.cancel();
+        }
         // If another task connected first, use that task's connection and close the connection that was just opened.
         let cached = state
             .connections

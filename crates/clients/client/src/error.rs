@@ -26,6 +26,12 @@ pub enum ClientError {
     /// None of the bootstrap server names of a new client can be resolved.
     #[error("No resolvable bootstrap urls given in bootstrap.servers")]
     NoResolvableServer,
+    /// These bootstrap servers have refused connections until the client's [`crate::RefusalDeadline`].
+    #[error(
+        "connection to {0} failed: no broker listens there. Start one, for example with `klamm dev`, or select another \
+         cluster with -b or --profile"
+    )]
+    NoListener(String),
     #[error("connection to {endpoint} was lost: {reason}")]
     Disconnected { endpoint: String, reason: String },
     /// No response arrived within the request timeout.
@@ -105,6 +111,10 @@ impl ClientError {
     /// Returns whether a broker rejected the connection because it was meant for another broker.
     pub fn is_wrong_broker(&self) -> bool {
         matches!(self, Self::Disconnected { reason, .. } if reason == crate::peer_check::WRONG_BROKER)
+    }
+
+    pub(crate) fn is_connection_refused(&self) -> bool {
+        matches!(self, Self::Connect { error, .. } if error.kind() == io::ErrorKind::ConnectionRefused)
     }
 
     /// Returns whether the same request may succeed later, possibly after a metadata refresh.

@@ -41,6 +41,7 @@ mod peer_check;
 mod producer;
 mod reachability_probe;
 mod read_buffer;
+mod refusal_deadline;
 pub mod requests;
 mod restrictions;
 mod retry;
@@ -88,6 +89,7 @@ pub use partitioner::{Partitioner, murmur2, partition_for_key};
 pub use peer_check::PeerCheck;
 pub use producer::{Delivery, Producer, ProducerConfig, ProducerRecord, RecordMetadata};
 pub use reachability_probe::ReachabilityProbe;
+pub use refusal_deadline::RefusalDeadline;
 pub use retry::Retry;
 pub use security::ClientSecurity;
 pub use share_consumer::{

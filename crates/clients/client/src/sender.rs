@@ -161,10 +161,15 @@ impl Sender {
                 message: Some(message),
             });
         }
-        if entry.enqueued_at > self.metadata_expiry {
+        let topic = &entry.record.topic;
+        // The caller may have learned of a new partition before the metadata has expired.
+        let is_new = |partition: i32| {
+            let known = self.leader_cache.topic(topic);
+            known.is_some_and(|known| partition as usize >= known.leaders.len())
+        };
+        if entry.enqueued_at > self.metadata_expiry || entry.record.partition.is_some_and(is_new) {
             self.refresh_metadata().await;
         }
-        let topic = &entry.record.topic;
         if self.leader_cache.topic(topic).is_none_or(|t| t.leaders.is_empty()) {
             self.wait_for_topic(topic, entry.enqueued_at).await?;
         }
@@ -206,7 +211,6 @@ impl Sender {
     }
 
     fn enqueue(&mut self, partition: TopicPartition, entry: BufferedRecord) {
-        let created = self.now();
         let size = entry.record.size_bytes();
         let queue = self.queues.entry(partition).or_default();
         match queue.batches.back_mut() {
@@ -218,7 +222,7 @@ impl Sender {
                 queue.batches.push_back(Batch {
                     size_bytes: size,
                     entries: vec![entry],
-                    created,
+                    created: self.client.io().clock.monotonic(),
                     retries: 0,
                     identity: None,
                     follows_unacknowledged: false,

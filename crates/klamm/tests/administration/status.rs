@@ -87,7 +87,7 @@ fn a_healthy_cluster_is_reported_as_text_and_as_json() {
             "{closed:?}"
         );
         check(&cluster, "--timeout 5", 1, &["--timeout requires --wait-healthy"]).await;
-        check(&cluster, "--safe-to-stop one", 1, &["Cannot parse argument 'one'"]).await;
+        check(&cluster, "--safe-to-stop one", 1, &["invalid value 'one'"]).await;
     });
 }
 

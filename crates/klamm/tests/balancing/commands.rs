@@ -115,10 +115,10 @@ fn mistakes_in_the_command_line_are_explained() {
         tools.write("/misspelled.json", r#"{"version":1,"partitons":[]}"#);
         for (line, message) in [
             ("balance aply", "Did you mean apply?"),
-            ("balance plan extra", "Unexpected argument 'extra'"),
+            ("balance plan extra", "unexpected argument 'extra'"),
             (
                 "balance status --throttle 5000",
-                "--throttle cannot be used with status.",
+                "--throttle cannot be used with status",
             ),
             ("balance apply --throttle 0", "--throttle must be a number from 1000"),
             (

@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::PermissionsExt;
 
-use klamm_testkit::{PipedNode, failure_output, output, wait_until};
+use klamm_testkit::{PipedNode, combined_output, failure_output, output, wait_until};
 use serde_json::{Value, json};
 
 use super::shell::{ORDER_SCHEMA, Shell};
@@ -135,6 +135,14 @@ fn users_and_acls_grant_and_revoke_access() {
         shell.check_failure(&format!("{line} --profile alice"), remedy);
     }
     shell.check_failure("schema list --profile alice", "--registry URL");
+    let produce = |options: &str| {
+        combined_output(
+            &shell.pipe("a", &format!("produce orders --profile alice{options}")),
+            true,
+        )
+    };
+    produce("").assert_contains("WARN Cannot check whether topic orders has a schema");
+    produce(" --value-format text").assert_lacks("WARN");
     assert_eq!(shell.json("acl list"), shell.json("acls --list"));
     assert_eq!(shell.run("acl list --topic orders").matches("PREFIXED").count(), 2);
     shell.check_failure("acl delete alice --topic orders", "No ACL matches");

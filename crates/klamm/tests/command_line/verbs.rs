@@ -89,6 +89,11 @@ fn a_group_seeks_by_time_and_offset_and_shows_a_negative_lag() {
     shell.check_failure("topic delete orders __consumer_offsets", "Add --internal");
     shell.check_failure("topic alter __consumer_offsets -p 2", "Add --internal to alter");
     shell.run("topic alter __consumer_offsets -c segment.ms=3600000 --internal");
+    shell.run("topic create long -c retention.ms=30d");
+    wait_until(|| shell.run("topic list").contains("long"));
+    shell
+        .run("topic alter long --unset retention.ms")
+        .assert_contains("reduces retention.ms from 30d to 7d");
     shell.run("topic create __remote_log_metadata");
     wait_until(|| shell.run("topic list").contains("__remote_log_metadata"));
     shell.check_failure("topic delete __remote_log_metadata", "Add --internal to delete");

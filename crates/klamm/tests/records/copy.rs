@@ -1,8 +1,9 @@
 //! Tests that `klamm copy` skips no record, and keeps keys, schemas and order intact.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{File, read_to_string};
 
-use klamm_testkit::{Process, Signal, WAIT_TIMEOUT, combined_output, eventually, send_signal};
+use klamm_testkit::{Process, Signal, WAIT_TIMEOUT, combined_output, eventually, send_signal, wait_until};
 
 use super::{
     ORDER, RegistryNode, check, check_failure, check_partitioned_by_key, execute, keyed_lines, read_records, send,
@@ -89,13 +90,15 @@ fn a_throttled_copy_commits_while_it_runs_and_after_a_signal() {
     send(&node, "produce t", &format!("{}\n", "x".repeat(100)).repeat(30_000));
     node.run("configs --alter --entity-type clients --entity-name slow --add-config producer_byte_rate=100000");
     let line = "copy t slow --group g -X client.id=slow -X buffer.memory=33554432";
-    let mut copy = Process::spawn(&mut node.node().tool(line)).unwrap();
+    let errors = node.dir.path().join("errors");
+    let mut copy = Process::spawn(node.node().tool(line).stderr(File::create(&errors).unwrap())).unwrap();
     let first = eventually("a part is committed", || {
         Some(committed_count(&node)).filter(|count| *count > 0)
     });
     assert!(first < 30_000);
-    // The second signal abandons the buffer. The signals differ, so that the kernel cannot merge them.
     send_signal(&copy, Signal::INT).unwrap();
+    wait_until(|| read_to_string(&errors).unwrap().contains("Press Ctrl-C again"));
+    // The second signal abandons the buffer.
     send_signal(&copy, Signal::TERM).unwrap();
     assert!(!copy.wait_timeout(WAIT_TIMEOUT).unwrap().unwrap().success());
     let copied = node.run("consume slow -e").lines().count();
@@ -149,6 +152,56 @@ fn a_killed_copy_resumes_without_a_gap() {
         }
     }
     assert_eq!(seen.len(), count);
+}
+
+#[test]
+fn a_running_copy_follows_new_partitions_of_its_destination() {
+    let node = start_node("");
+    node.run("topic create t wide");
+    let _copy = Process::spawn(&mut node.node().tool("copy t wide --repartition --follow")).unwrap();
+    send(&node, "produce t --key k", "first");
+    check(&node, "consume wide -n 1", "first");
+    node.run("topic alter wide -p 12");
+    wait_until(|| {
+        send(&node, "produce t --key-separator :", &keyed_lines(0..50));
+        read_records(&node, "wide")
+            .iter()
+            .any(|record| record["partition"] != 0)
+    });
+}
+
+#[test]
+fn the_deletion_of_its_topic_ends_a_reader() {
+    let node = start_node("");
+    node.run("topic create t u");
+    send(&node, "produce t", "a");
+    let lines = [
+        "consume t",
+        "consume t --partition 0",
+        "consume t --group g",
+        "copy t u --follow",
+    ];
+    let readers = lines.map(|line| {
+        let path = node.dir.path().join(line);
+        let file = File::create(&path).unwrap();
+        let mut command = node.node().tool(line);
+        (
+            Process::spawn(command.stdout(file.try_clone().unwrap()).stderr(file)).unwrap(),
+            path,
+        )
+    });
+    check(&node, "consume u -n 1", "a");
+    wait_until(|| {
+        readers[..3]
+            .iter()
+            .all(|(_, path)| read_to_string(path).unwrap() == "a\n")
+    });
+    node.run("topic delete t");
+    for (mut reader, path) in readers {
+        assert_eq!(reader.wait_timeout(WAIT_TIMEOUT).unwrap().unwrap().code(), Some(1));
+        let printed = read_to_string(path).unwrap();
+        assert!(printed.contains("Topic t was deleted."), "{printed}");
+    }
 }
 
 #[test]

@@ -99,4 +99,37 @@ fn a_json_key_keeps_its_bytes_when_a_program_reformats_the_line() {
     check(&node, "consume t -e --key-separator =", r#"{"id": 7}=a {"id": 7}=null"#);
 }
 
+#[test]
+fn the_topic_of_the_schemas_is_changed_only_on_request() {
+    let node = start_node("klamm.schema.registry.topic=registry\n");
+    node.run(&format!("schema create s {}", write_file(&node, "order.avsc", ORDER)));
+    send(&node, "produce t --key k", "a");
+    let before = node.run("get-offsets --topic registry");
+    for line in [
+        "produce registry --key k",
+        "produce _schemas --key k",
+        "produce __klamm_mirror --key k",
+        "copy t registry",
+        "topic alter registry -c cleanup.policy=delete",
+        "topic delete registry",
+    ] {
+        check_failure(&node, line, "a", "Add --internal");
+    }
+    assert_eq!(node.run("get-offsets --topic registry"), before);
+    send(&node, "produce _schemas --key k --internal", "a");
+    node.run("copy t _schemas --internal");
+}
+
+#[test]
+fn an_oversized_record_is_named_with_its_size() {
+    let node = start_node("");
+    node.run("topic create small -c max.message.bytes=200");
+    let lines = format!("a\n{}\n", "b".repeat(20_000));
+    send(&node, "produce t", &lines);
+    for (line, record) in [("produce small", "line 2:"), ("copy t small", "offset 1 of t-0:")] {
+        check_failure(&node, line, &lines, record);
+        check_failure(&node, line, &lines, "This record has 20000 bytes. Raise the limit");
+    }
+}
+
 const BOTH_OPTIONS: &str = "use --repartition to partition by key, or --keep-partitions";

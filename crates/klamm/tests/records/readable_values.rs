@@ -31,6 +31,25 @@ fn configs_accept_units() {
 }
 
 #[test]
+fn returning_to_a_default_that_deletes_records_is_announced() {
+    let node = start_node("log.retention.bytes=1048576\n");
+    for (config, expected) in [
+        ("retention.bytes=2MiB", "reduces retention.bytes from 2MiB to 1MiB"),
+        (
+            "cleanup.policy=compact",
+            "from compact to delete, which can delete records",
+        ),
+        ("retention.ms=1d", ""),
+    ] {
+        let (key, _) = config.split_once('=').unwrap();
+        node.run(&format!("topic create {key} -c {config}"));
+        let printed = combined_output(&execute(&node, &format!("topic alter {key} --unset {key}"), ""), true);
+        assert!(printed.contains(expected), "{printed}");
+        assert_eq!(printed.contains("This "), !expected.is_empty(), "{printed}");
+    }
+}
+
+#[test]
 fn avro_dates_are_shown_entered_and_filtered_as_dates() {
     let node = start_node("");
     let schema = r#"{"type":"record","name":"R","fields":[{"name":"n","type":"int"},

@@ -91,10 +91,12 @@ fn an_open_transaction_is_reported() {
         printed.starts_with("before\nWARN t-0 has an open transaction at offset 1"),
         "{printed}"
     );
-    check_failure(
-        &node,
-        "copy t copy -X default.api.timeout.ms=3000 -X request.timeout.ms=3000",
-        "",
+    let line = "copy t copy -X default.api.timeout.ms=3000 -X request.timeout.ms=3000";
+    let printed = combined_output(&execute(&node, line, ""), false);
+    for expected in [
         "The copy is incomplete",
-    );
+        "stopped at offset 1 of t-0, because the transaction there is still open",
+    ] {
+        assert!(printed.contains(expected), "{printed}");
+    }
 }

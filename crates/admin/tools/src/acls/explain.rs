@@ -44,13 +44,9 @@ pub(super) const OPTIONS: &[Opt] = &[
     flag("cluster", "Check the cluster resource."),
 ];
 
-pub(super) fn is_requested(args: &[String]) -> bool {
-    args.first().is_some_and(|first| first == "explain")
-}
-
 pub(super) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome {
-    let options = Options::parse_with_usage_errors(OPTIONS, args)?;
-    options.handle_help_and_version("This tool shows which ACL allows or denies an operation.", terminal)?;
+    let options = Options::parse_own(OPTIONS, args)?;
+    options.handle_help_and_version("Shows which ACL allows or denies an operation.", terminal)?;
     options.require(&["principal", "operation"])?;
     if options.has("bootstrap-server") == options.has("bootstrap-controller") {
         bail_usage!("One of --bootstrap-server or --bootstrap-controller must be specified");
@@ -62,7 +58,7 @@ pub(super) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     let operation = known.ok_or_else(|| {
         let valid: Vec<&str> = resource_type.operations().iter().map(|valid| valid.name()).collect();
         Failure::usage(format!(
-            "ResourceType {resource_type} only supports operations [{}]",
+            "the resource type {resource_type} only supports operations [{}]",
             valid.join(", ")
         ))
     })?;

@@ -40,9 +40,14 @@ struct Entry {
 
 type AclsByPattern = BTreeMap<Pattern, BTreeSet<Entry>>;
 
+/// Returns whether the command line is for `acls explain`.
+pub(crate) fn is_explanation(args: &[String]) -> bool {
+    args.first().is_some_and(|first| first == "explain")
+}
+
 /// Returns the option table that applies to `args`: either the table of `acls explain` or the table of Kafka's tool.
 pub(crate) fn options(args: &[String]) -> &'static [Opt] {
-    if explain::is_requested(args) {
+    if is_explanation(args) {
         explain::OPTIONS
     } else {
         options::OPTIONS
@@ -50,17 +55,16 @@ pub(crate) fn options(args: &[String]) -> &'static [Opt] {
 }
 
 pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome {
-    let outcome = if explain::is_requested(args) {
-        explain::run(&args[1..], terminal).await
-    } else {
-        let options = Options::parse_with_usage_errors(options::OPTIONS, args)?;
-        options.handle_help_and_version("This tool helps to manage acls on kafka.", terminal)?;
-        options::check(&options)?;
-        if json_output::is_requested(&options, &["list"])? {
-            return execute(&options, terminal).await;
-        }
-        execute(&options, terminal).await
-    };
+    if is_explanation(args) {
+        return explain::run(&args[1..], terminal).await;
+    }
+    let options = Options::parse_with_usage_errors(options::OPTIONS, args)?;
+    options.handle_help_and_version("This tool helps to manage acls on kafka.", terminal)?;
+    options::check(&options)?;
+    if json_output::is_requested(&options, &["list"])? {
+        return execute(&options, terminal).await;
+    }
+    let outcome = execute(&options, terminal).await;
     // Like Kafka's tool, print the error to standard output with the exception name.
     let message = match outcome {
         Err(Failure::Message(text)) => text,

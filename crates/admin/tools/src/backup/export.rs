@@ -32,11 +32,11 @@ pub(crate) const OPTIONS: &[Opt] = &[
     flag("dry-run", "Read the cluster and print the summary, but write no file."),
 ];
 
-const ABOUT: &str = "Usage: klamm export [FILE] --bootstrap-server HOST:PORT\n\
-                     Writes the topics, schemas, configs, ACLs, quotas and group offsets of a cluster to FILE or standard output.";
+const ABOUT: &str =
+    "Writes the topics, schemas, configs, ACLs, quotas and group offsets of a cluster to FILE or standard output.";
 
 pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome {
-    let options = Options::parse(OPTIONS, args)?;
+    let options = Options::parse_own(OPTIONS, args)?;
     options.handle_help_and_version(ABOUT, terminal)?;
     let sections = Section::selected(&options)?;
     let file = super::file_operand(&options)?.filter(|path| *path != STANDARD_STREAM);

@@ -60,8 +60,8 @@ pub(crate) const OPTIONS: &[Opt] = &[
     ),
 ];
 
-const ABOUT: &str = "Usage: klamm import FILE --bootstrap-server HOST:PORT\n\
-                     Adds the topics, schemas, configs, ACLs, quotas and group offsets of a file from klamm export to a cluster.";
+const ABOUT: &str =
+    "Adds the topics, schemas, configs, ACLs, quotas and group offsets of a file from klamm export to a cluster.";
 
 /// The cluster and the options of an import.
 pub(super) struct Importer {
@@ -86,7 +86,7 @@ pub(super) struct ImportOptions {
 }
 
 pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome {
-    let options = Options::parse(OPTIONS, args)?;
+    let options = Options::parse_own(OPTIONS, args)?;
     options.handle_help_and_version(ABOUT, terminal)?;
     let file = super::file_operand(&options)?;
     let file = file.ok_or_else(|| Failure::usage("Give the file to import, or - for standard input"))?;

@@ -95,7 +95,6 @@ pub(crate) const ACTIONS: &[Action] = &[
 ];
 
 const ABOUT: &str = "Spreads replicas and leaders evenly over the brokers and their disks.\n\
-                     Usage: klamm balance plan|apply|status|cancel [options]\n\
                      Exits with 0 on success, with 2 after --timeout, and with 1 otherwise.";
 
 pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome {

@@ -9,7 +9,7 @@ use klamm_io::{Monotonic, time};
 use klamm_planner::Goal;
 
 use super::execution::{NO_LIMIT, TIMED_OUT};
-use crate::failure::{Failure, Outcome, bail, failure};
+use crate::failure::{Failure, Outcome, bail_usage, failure};
 use crate::options::{Opt, Options};
 use crate::terminal::{ShutdownSignals, Terminal};
 use crate::{admin, client_properties, properties, suggestion};
@@ -104,22 +104,20 @@ impl Action {
         args: &[String],
         terminal: &mut Terminal<'_>,
     ) -> Result<(&'static str, Options), Failure> {
-        let options = Options::parse(table, args)?;
-        let list: Vec<String> = actions
-            .iter()
-            .map(|action| format!("  {:14}{}", action.name, action.about))
-            .collect();
-        let about = format!("{about}\n\n{}\n", list.join("\n"));
-        options.handle_help_and_version(&about, terminal)?;
-        let word = options.operands().first().ok_or_else(|| Failure::usage(&about))?;
+        let options = Options::parse_own(table, args)?;
+        options.handle_help_and_version(about, terminal)?;
+        let word = options
+            .operands()
+            .first()
+            .ok_or_else(|| Failure::Help(about.to_owned()))?;
         let Some(action) = actions.iter().find(|action| action.name == word) else {
             let names = actions.iter().map(|action| action.name);
             let hint = suggestion::closest(word, names.clone()).map(|name| format!(" Did you mean {name}?"));
             let names = names.collect::<Vec<_>>().join(", ");
-            bail!("'{word}' is not one of {names}.{}", hint.unwrap_or_default());
+            bail_usage!("'{word}' is not one of {names}.{}", hint.unwrap_or_default());
         };
         if let Some(name) = options.given_names().find(|name| !action.accepts(name)) {
-            bail!("--{name} cannot be used with {}.", action.name);
+            bail_usage!("--{name} cannot be used with {}.", action.name);
         }
         Ok((action.name, options))
     }

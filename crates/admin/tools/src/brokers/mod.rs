@@ -56,7 +56,6 @@ pub(crate) const ACTIONS: &[Action] = &[
 ];
 
 const ABOUT: &str = "Takes brokers out of service.\n\
-                     Usage: klamm brokers decommission|maintenance ID... [options]\n\
                      Exits with 0 on success, with 2 after --timeout, and with 1 otherwise.";
 
 pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome {

@@ -47,6 +47,8 @@ pub struct ClusterTarget {
     pub(crate) overrides: Properties,
     /// Whether `schema.registry.url` is the profile's.
     pub(crate) has_profile_registry: bool,
+    /// Whether the tool's clients get [`crate::admin::fail_fast`].
+    pub(crate) fails_fast: bool,
 }
 
 impl ConnectionArgs {

@@ -4,8 +4,9 @@
 //! automation relies on Kafka's error for a missing address.
 
 use super::{ClusterTarget, ConnectionArgs, PROFILE_WITH_ADDRESS, SERVERS_KEY, is_kafka_script, read_properties};
-use crate::catalog::{CommandLine, Tool, command_line_of};
+use crate::catalog::{CommandLine, command_line_of};
 use crate::failure::{Failure, bail};
+use crate::own_command::OwnCommand;
 use crate::syntax::Syntax;
 use crate::terminal::Terminal;
 
@@ -14,7 +15,7 @@ pub(crate) fn supply_cluster(tool: &str, args: &[String], terminal: &mut Termina
     terminal.target = None;
     let mut rest = args.to_vec();
     let profile = take_option(&mut rest, "--profile")?;
-    let is_kafka_tool = Tool::find(tool).and_then(Tool::script_name).is_some();
+    let is_kafka_tool = OwnCommand::find(tool, args).is_none();
     let pairs = if is_kafka_tool {
         Vec::new()
     } else {

@@ -78,6 +78,7 @@ pub(crate) async fn run(args: &ConsumeArgs, session: &Session, terminal: &mut Te
     }
     let start = args.start(since, &ranges, &config)?;
     let mut source = RecordSource::new(client, &properties, config)?;
+    source.require_topic(&selection.topic);
     for partition in partitions {
         let after_tail = selection
             .tail

@@ -11,11 +11,14 @@ use klamm_client::{Client, ConsumedRecord, IsolationLevel, ProducerRecord, Start
 use klamm_io::time;
 use klamm_types::{ErrorCode, TopicPartition};
 
+use super::announce_flush;
 use super::copy_sender::{CopySender, SourceOffset};
 use super::destination::{Destination, ReplayArgs};
 use super::printer::{Layout, Printer};
 use super::schema_mapper::SchemaMapper;
-use super::selection::{SelectionArgs, find_offsets_at, list_ranges, report_open_transactions};
+use super::selection::{
+    SelectionArgs, find_offsets_at, find_open_transaction, list_ends, list_ranges, report_open_transactions,
+};
 use super::tail::{Ranges, Tail};
 use crate::connection::ConnectionArgs;
 use crate::failure::{Failure, Outcome, bail, failure};
@@ -63,6 +66,8 @@ struct Copier<'a> {
     destination: Destination<'a>,
     sender: &'a CopySender,
     selected_count: u64,
+    /// Whether a transaction in the selection was open at the start.
+    awaits_transaction: bool,
 }
 
 /// Commits the acknowledged prefix of each source partition to the group.
@@ -108,6 +113,7 @@ pub(crate) async fn run(args: &CopyArgs, session: &Session, terminal: &mut Termi
     let outcome = signals
         .run_until_signal(Box::pin(committer.commit_during(copying)))
         .await;
+    announce_flush(&outcome, sender.pending_count(), terminal);
     // After a signal or a failure, the producer still sends its buffer. Another signal ends the wait for it.
     let flushed = signals
         .run_until_signal(Box::pin(committer.commit_during(sender.flush())))
@@ -159,6 +165,7 @@ impl<'a> Copier<'a> {
             destination,
             sender,
             selected_count: 0,
+            awaits_transaction: false,
         })
     }
 
@@ -193,11 +200,14 @@ impl<'a> Copier<'a> {
             self.sender.advance(partition.partition.0, range.start);
         }
         if !self.args.follow {
-            report_open_transactions(client, &ranges, config.isolation, "The copy waits for it.", terminal).await?;
+            let stable =
+                report_open_transactions(client, &ranges, config.isolation, "The copy waits for it.", terminal).await?;
+            self.awaits_transaction = find_open_transaction(&stable, &ranges).is_some();
             let ends = ranges.iter().map(|(partition, range)| (partition.clone(), range.end));
             config.end_offsets = Some(Arc::new(ends.collect()));
         }
         let mut source = RecordSource::for_partitions(client, config);
+        source.require_topic(&selection.topic);
         for (partition, range) in &ranges {
             source.assign(partition.clone(), StartOffset::At(range.start));
         }
@@ -254,12 +264,11 @@ impl<'a> Copier<'a> {
             .values()
             .map(|range| (range.end - range.start).max(0).unsigned_abs());
         let mut bar = (!self.args.follow).then(|| ProgressBar::new("offsets", total.sum(), terminal));
-        let clock = terminal.io.clock.clone();
         let count_max = self.args.selection.max_messages.unwrap_or(u64::MAX);
         while self.selected_count < count_max {
             let records = if self.args.follow {
                 source.poll(COMMIT_INTERVAL).await?
-            } else if let Some(records) = source.next().await? {
+            } else if let Some(records) = self.read_next(source, ranges).await? {
                 records
             } else {
                 // The last offsets can be transaction markers.
@@ -269,10 +278,14 @@ impl<'a> Copier<'a> {
                 break;
             };
             let read_count = records.len() as u64;
+            if read_count > 0 {
+                self.destination.count_partitions(terminal).await?;
+            }
+            let now_ms = terminal.io.clock.wall().0;
             for step in self.prepare(records, count_max - self.selected_count, terminal).await? {
                 let is_selected = step.copy.is_some();
                 match step.copy.filter(|_| !self.args.dry_run) {
-                    Some(copy) => self.sender.send(copy, step.source, clock.wall().0).await?,
+                    Some(copy) => self.sender.send(copy, step.source, now_ms).await?,
                     None => self.sender.advance(step.source.partition, step.source.offset + 1),
                 }
                 self.selected_count += u64::from(is_selected);
@@ -283,6 +296,31 @@ impl<'a> Copier<'a> {
             }
         }
         self.sender.flush().await
+    }
+
+    /// Returns the next records, and names an open transaction if that is why none arrive.
+    async fn read_next(
+        &self,
+        source: &mut RecordSource,
+        ranges: &Ranges,
+    ) -> Result<Option<Vec<ConsumedRecord>>, Failure> {
+        let result = source.next().await;
+        if self.awaits_transaction
+            && matches!(result, Err(Failure::Message(_)))
+            && let Ok(stable) = Box::pin(list_ends(
+                &self.session.admin.client,
+                ranges,
+                IsolationLevel::ReadCommitted,
+            ))
+            .await
+            && let Some((partition, offset)) = find_open_transaction(&stable, ranges)
+        {
+            bail!(
+                "The copy stopped at offset {offset} of {partition}, because the transaction there is still open. \
+                 Repeat it after that transaction has ended; klamm transactions find-hanging shows whether it hangs."
+            );
+        }
+        result
     }
 
     /// Checks the records of one poll before any of them is sent, until `remaining` records match the filter.

@@ -12,10 +12,11 @@ use bytes::Bytes;
 use klamm_client::{Client, ClientError, Delivery, Producer, ProducerRecord};
 use tokio::task::coop::unconstrained;
 
+use super::describe_rejection;
 use crate::failure::{Failure, Outcome, bail};
 use crate::terminal::{Terminal, printable};
 use crate::verbs::Session;
-use crate::{client_keys, java, producer_config};
+use crate::{client_keys, producer_config};
 
 /// The methods take `&self`, so that the command can commit while a send is blocked.
 pub(super) struct CopySender {
@@ -30,14 +31,20 @@ pub(super) struct SourceOffset {
     pub(super) offset: i64,
 }
 
+#[derive(Clone, Copy)]
+struct SentRecord {
+    source: SourceOffset,
+    size_bytes: usize,
+}
+
 #[derive(Default)]
 struct Progress {
     /// The offset after the last record that was sent or filtered out, by source partition.
     positions: BTreeMap<i32, i64>,
     /// The records without a result, oldest first, by destination partition. The producer's buffer limits their number.
-    pending: BTreeMap<Option<i32>, VecDeque<(SourceOffset, Delivery)>>,
-    /// The lowest offset whose delivery has failed, by source partition.
-    failures: BTreeMap<i32, (i64, ClientError)>,
+    pending: BTreeMap<Option<i32>, VecDeque<(SentRecord, Delivery)>>,
+    /// The first record whose delivery has failed, by source partition.
+    failures: BTreeMap<i32, (SentRecord, ClientError)>,
     delivered_count: u64,
     record_bytes_max: usize,
 }
@@ -78,7 +85,9 @@ impl CopySender {
         self.progress.borrow().check_failures()?;
         let delivery = self.producer.send(record, now_ms).await?;
         // No await separates this from the sending, so a signal cannot cause a repetition.
-        self.progress.borrow_mut().add_pending(partition, source, delivery);
+        self.progress
+            .borrow_mut()
+            .add_pending(partition, SentRecord { source, size_bytes }, delivery);
         if is_largest {
             self.flush().await?;
         }
@@ -108,14 +117,19 @@ impl CopySender {
         let mut progress = self.progress.borrow_mut();
         progress.collect_all_results();
         let mut positions = progress.positions.clone();
-        let pending = progress.pending.values().flatten();
-        let pending = pending.map(|(source, _)| (source.partition, source.offset));
-        let failed = progress.failures.iter();
-        for (partition, offset) in pending.chain(failed.map(|(partition, (offset, _))| (*partition, *offset))) {
+        let pending = progress.pending.values().flatten().map(|(record, _)| record.source);
+        let failed = progress.failures.values().map(|(record, _)| record.source);
+        for SourceOffset { partition, offset } in pending.chain(failed) {
             let position = positions.entry(partition).or_insert(offset);
             *position = offset.min(*position);
         }
         positions
+    }
+
+    pub(super) fn pending_count(&self) -> usize {
+        let mut progress = self.progress.borrow_mut();
+        progress.collect_all_results();
+        progress.pending.values().map(VecDeque::len).sum()
     }
 
     pub(super) fn delivered_count(&self) -> u64 {
@@ -123,11 +137,12 @@ impl CopySender {
     }
 
     pub(super) fn report_failures(&self, source_topic: &str, terminal: &mut Terminal<'_>) -> Outcome {
-        for (partition, (offset, error)) in self.progress.borrow().failures.iter().take(FAILURES_SHOWN) {
+        for (record, error) in self.progress.borrow().failures.values().take(FAILURES_SHOWN) {
+            let SourceOffset { partition, offset } = record.source;
             terminal.error_line(format!(
                 "Cannot produce offset {offset} of {}-{partition}: {}",
                 printable(source_topic),
-                printable(&java::error_message(error))
+                describe_rejection(error, record.size_bytes)
             ))?;
         }
         Ok(())
@@ -135,9 +150,9 @@ impl CopySender {
 }
 
 impl Progress {
-    fn add_pending(&mut self, partition: Option<i32>, source: SourceOffset, delivery: Delivery) {
-        self.pending.entry(partition).or_default().push_back((source, delivery));
-        self.positions.insert(source.partition, source.offset + 1);
+    fn add_pending(&mut self, partition: Option<i32>, record: SentRecord, delivery: Delivery) {
+        self.pending.entry(partition).or_default().push_back((record, delivery));
+        self.positions.insert(record.source.partition, record.source.offset + 1);
     }
 
     fn collect_all_results(&mut self) {
@@ -151,19 +166,24 @@ impl Progress {
         let Some(queue) = self.pending.get_mut(&partition) else {
             return;
         };
-        while let Some((source, delivery)) = queue.front_mut().filter(|(_, delivery)| delivery.is_ready()) {
+        while let Some((record, delivery)) = queue.front_mut().filter(|(_, delivery)| delivery.is_ready()) {
             // The task's budget would otherwise hide an available result.
             let Poll::Ready(result) = pin!(unconstrained(delivery)).poll(&mut Context::from_waker(Waker::noop()))
             else {
                 return;
             };
-            let SourceOffset { partition, offset } = *source;
+            let record = *record;
+            let SourceOffset { partition, offset } = record.source;
             queue.pop_front();
             match result {
                 Ok(_) => self.delivered_count += 1,
-                Err(_) if self.failures.get(&partition).is_some_and(|(first, _)| *first < offset) => {}
+                Err(_)
+                    if self
+                        .failures
+                        .get(&partition)
+                        .is_some_and(|(first, _)| first.source.offset < offset) => {}
                 Err(error) => {
-                    self.failures.insert(partition, (offset, error));
+                    self.failures.insert(partition, (record, error));
                 }
             }
         }

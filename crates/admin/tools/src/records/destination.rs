@@ -4,14 +4,18 @@
 //! Without a partitioning option, a keyed record is written only to the partition that its key hashes to. Partition counts
 //! cannot establish this, because the source may have been expanded or written with another partitioner.
 
+use std::time::Duration;
+
 use jiff::Timestamp;
 use klamm_client::{ProducerRecord, partition_for_key, resource_type};
+use klamm_io::Monotonic;
 use klamm_types::ErrorCode;
 
 use super::find_topic;
 use crate::failure::{Failure, Outcome, bail};
+use crate::record_source::probe_topic;
 use crate::terminal::{Terminal, printable};
-use crate::verbs::Session;
+use crate::verbs::{Session, reject_internal};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct ReplayArgs {
@@ -27,6 +31,9 @@ pub(super) struct ReplayArgs {
     /// Keep timestamps that are older than the topic's retention
     #[arg(long, conflicts_with = "new_timestamps")]
     keep_timestamps: bool,
+    /// Allow writing to an internal topic, such as the one that holds the cluster's schemas
+    #[arg(long)]
+    internal: bool,
 }
 
 pub(super) struct Destination<'a> {
@@ -37,18 +44,40 @@ pub(super) struct Destination<'a> {
     pub(super) partition_count: usize,
     /// The timestamp before which retention deletes a record, or `None` until a record needs it.
     timestamp_min: Option<i64>,
+    counted_at: Monotonic,
 }
 
 impl<'a> Destination<'a> {
     pub(super) async fn find(args: &'a ReplayArgs, session: &'a Session, topic: &'a str) -> Result<Self, Failure> {
-        let count = find_topic(&session.admin.client, topic, false).await?;
+        let client = &session.admin.client;
+        let count = find_topic(client, topic, false).await?;
+        if !args.internal {
+            Box::pin(reject_internal(client, &[topic], "write to")).await?;
+        }
         Ok(Self {
+            counted_at: client.io().clock.monotonic(),
             args,
             session,
             topic,
             partition_count: count.unwrap_or(0),
             timestamp_min: (args.keep_timestamps || args.new_timestamps).then_some(i64::MIN),
         })
+    }
+
+    /// Follows added partitions, as the topic's other producers do. Call it before each block of records.
+    pub(super) async fn count_partitions(&mut self, terminal: &mut Terminal<'_>) -> Outcome {
+        if self.partition_count == 0 || terminal.io.clock.monotonic().since(self.counted_at) < COUNT_INTERVAL {
+            return Ok(());
+        }
+        let found = Box::pin(probe_topic(&self.session.admin.client, self.topic)).await;
+        self.counted_at = terminal.io.clock.monotonic();
+        let count = found.map_or(0, |topic| topic.partitions.len());
+        // A lower count comes from a broker with stale metadata.
+        if count > self.partition_count {
+            self.partition_count = count;
+            terminal.error_line(format!("Topic {} now has {count} partitions.", printable(self.topic)))?;
+        }
+        Ok(())
     }
 
     /// Looks up what [`Self::prepare`] needs for `record`. The broker creates a missing topic only now, so that invalid input
@@ -131,4 +160,5 @@ impl<'a> Destination<'a> {
     }
 }
 
+const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 const DEFAULT_RETENTION_MS: i64 = 7 * 24 * 60 * 60 * 1000;

@@ -102,7 +102,8 @@ impl<'a> LineEncoder<'a> {
             }
         }
         let mut parts = args.formats.automatic_parts();
-        parts.retain(|part| !selected.contains_key(part));
+        let has_keys = args.key.is_some() || args.key_separator.is_some() || args.json;
+        parts.retain(|part| !selected.contains_key(part) && (has_keys || *part == RecordPart::Value));
         let subjects = find_subjects(session, topic, &parts, terminal).await?;
         Ok(Self {
             args,

@@ -16,15 +16,16 @@ mod tail;
 mod template;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use klamm_client::Client;
+use klamm_client::{Client, ClientError};
 use klamm_record_text::{Format, TopicFormats};
 use klamm_registry_client::RecordPart;
 use klamm_types::ErrorCode;
 
+use crate::balance::counted;
 use crate::failure::{Failure, failure};
 use crate::java;
 use crate::record_source::count_partitions;
-use crate::terminal::printable;
+use crate::terminal::{Terminal, printable};
 
 #[derive(Debug, clap::Args)]
 struct FormatArgs {
@@ -61,6 +62,29 @@ fn parse_separator(text: &str) -> Result<String, &'static str> {
         Err("the separator must not be empty")
     } else {
         Ok(text.replace("\\t", "\t"))
+    }
+}
+
+/// Explains why a command continues after a signal, because a throttled destination can take minutes.
+fn announce_flush<T>(outcome: &Result<T, Failure>, pending_count: usize, terminal: &mut Terminal<'_>) {
+    if matches!(outcome, Err(Failure::Exit(_))) && pending_count > 0 {
+        // A closed standard error must not prevent the flush.
+        let _ = terminal.error_line(format!(
+            "Waiting for the acknowledgement of {}. Press Ctrl-C again to stop waiting.",
+            counted(pending_count, "record")
+        ));
+    }
+}
+
+/// Describes a failed delivery. An oversized record gets its size, by which the user can tell it from others in its batch.
+fn describe_rejection(error: &ClientError, payload_bytes: usize) -> String {
+    let reason = printable(&java::error_message(error));
+    match error.code() {
+        Some(ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE) => format!(
+            "{reason} This record has {payload_bytes} bytes. Raise the limit, which for a topic is max.message.bytes, or \
+             set compression.type."
+        ),
+        _ => reason,
     }
 }
 

@@ -7,12 +7,13 @@ use klamm_client::Producer;
 use super::destination::{Destination, ReplayArgs};
 use super::line_encoder::{EncodedLine, EncodingArgs, LineEncoder};
 use super::segment_file::{SegmentFile, Undecided};
+use super::{announce_flush, describe_rejection};
 use crate::failure::{Failure, Outcome, bail, failure};
 use crate::line_reader::LineSplitter;
 use crate::record_sink::{FailureReporter, RecordSink};
 use crate::terminal::{Terminal, printable};
 use crate::verbs::Session;
-use crate::{client_keys, java, producer_config};
+use crate::{client_keys, producer_config};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ProduceArgs {
@@ -70,6 +71,7 @@ pub(crate) async fn run(args: &ProduceArgs, session: &Session, terminal: &mut Te
         .run_until_signal(Box::pin(sender.send_input(&mut encoder, terminal)))
         .await;
     let sink = &mut sender.sink;
+    announce_flush(&outcome, sink.pending_count(), terminal);
     // The records before an invalid line or a signal are still sent. Only a second signal interrupts the flush.
     let flushed = signals.run_until_signal(sink.flush(terminal)).await;
     let unconfirmed = match sink.failed_count + sink.pending_count() as u64 {
@@ -102,7 +104,7 @@ fn report_failures(unit: &'static str) -> FailureReporter {
                 err,
                 "Cannot produce {unit} {}: {}",
                 summary.line,
-                printable(&java::error_message(error))
+                describe_rejection(error, summary.key_bytes.unwrap_or(0) + summary.value_bytes.unwrap_or(0))
             )?;
         }
         Err(Failure::Reported)
@@ -152,6 +154,7 @@ async fn send_segment(
         Ok(())
     };
     let outcome = signals.run_until_signal(send).await;
+    announce_flush(&outcome, sink.pending_count(), terminal);
     let flushed = signals.run_until_signal(sink.flush(terminal)).await;
     let noun = if sink.delivered_count == 1 { "record" } else { "records" };
     terminal.error_line(format!("Produced {} {noun} to {topic}.", sink.delivered_count))?;
@@ -233,6 +236,7 @@ impl LineSender<'_> {
     /// Checks all lines before it sends one, because the first lines of an unsuitable dump can pass by chance.
     async fn send(&mut self, mut lines: Vec<EncodedLine>, terminal: &mut Terminal<'_>) -> Outcome {
         let first = lines.first().map_or(0, |line| line.number);
+        self.destination.count_partitions(terminal).await?;
         for line in &mut lines {
             self.has_copies |= line.is_copy;
             self.destination.inspect(&line.record, terminal).await?;

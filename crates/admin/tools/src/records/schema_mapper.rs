@@ -147,9 +147,15 @@ impl<'a> SchemaMapper<'a> {
         if let Some(registries) = &self.registries {
             return Ok(registries.clone());
         }
-        let explain = |failure: Failure| failure.to_string().trim_end_matches('.').to_owned();
-        let source = self.sessions[0].find_registry().await.map_err(explain)?;
-        let target = self.sessions[1].find_registry().await.map_err(explain)?;
+        // A denial at the destination has already caused a warning.
+        let explain = |failure: Failure| {
+            if failure.is_cluster_denial() {
+                return Ok(None);
+            }
+            Err(failure.to_string().trim_end_matches('.').to_owned())
+        };
+        let source = self.sessions[0].find_registry().await.or_else(explain)?;
+        let target = self.sessions[1].find_registry().await.or_else(explain)?;
         Ok(self.registries.insert([source, target]).clone())
     }
 }

@@ -185,14 +185,25 @@ pub(super) async fn report_open_transactions(
     consequence: &str,
     terminal: &mut Terminal<'_>,
 ) -> Result<Offsets, Failure> {
-    let stable = list_offsets(client, ranges.keys(), LATEST_TIMESTAMP, isolation).await?;
-    let mut pairs = stable.iter().zip(ranges.values());
-    if let Some(((partition, offset), _)) = pairs.find(|((_, offset), range)| **offset < range.end) {
+    let stable = list_ends(client, ranges, isolation).await?;
+    if let Some((partition, offset)) = find_open_transaction(&stable, ranges) {
         terminal.error_line(format!(
             "WARN {partition} has an open transaction at offset {offset}. {consequence}"
         ))?;
     }
     Ok(stable)
+}
+
+pub(super) async fn list_ends(client: &Client, ranges: &Ranges, isolation: IsolationLevel) -> Result<Offsets, Failure> {
+    list_offsets(client, ranges.keys(), LATEST_TIMESTAMP, isolation).await
+}
+
+/// Returns the first partition whose last stable offset is inside its range.
+pub(super) fn find_open_transaction<'a>(stable: &'a Offsets, ranges: &Ranges) -> Option<(&'a TopicPartition, &'a i64)> {
+    let mut pairs = stable.iter().zip(ranges.values());
+    pairs
+        .find(|((_, offset), range)| **offset < range.end)
+        .map(|(found, _)| found)
 }
 
 /// Returns an offset for every partition, or fails.

@@ -37,7 +37,16 @@ pub(super) async fn find_subjects(
     };
     let found = time::timeout(LOOKUP_TIMEOUT, Box::pin(lookup)).await;
     if let Err(failure) = found.unwrap_or_else(|_| Err(failure!("the lookup timed out."))) {
-        let warning = format!("WARN Cannot check whether topic {topic} has a schema: {failure}");
+        let mut reason = failure.to_string();
+        if failure.is_cluster_denial() {
+            let options = Vec::from_iter(parts.iter().map(|part| format!("--{part}-format text")));
+            reason = format!(
+                "finding the registry requires DescribeConfigs on the cluster. Create the profile with --registry URL, or \
+                 pass {} to send the bytes unchecked.",
+                options.join(" ")
+            );
+        }
+        let warning = format!("WARN Cannot check whether topic {topic} has a schema: {reason}");
         terminal.error_line(printable(&warning))?;
     }
     Ok(subjects)

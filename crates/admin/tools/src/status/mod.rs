@@ -64,7 +64,7 @@ const ABOUT: &str = "Shows the brokers, the quorum, the partitions and the disks
                      is healthy or the node is safe to stop, with 2 if not or if that is unknown, and with 1 after an error.";
 
 pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome {
-    let options = Options::parse(OPTIONS, args)?;
+    let options = Options::parse_own(OPTIONS, args)?;
     // Unlike Kafka's tools, this tool also runs without arguments.
     if !args.is_empty() {
         options.handle_help_and_version(ABOUT, terminal)?;

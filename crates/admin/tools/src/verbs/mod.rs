@@ -6,10 +6,12 @@
 mod acl;
 mod completion;
 mod group;
+mod internal_topics;
 mod output;
 mod profile;
 mod profile_creation;
 mod prompt;
+mod retention;
 mod schema;
 mod seek;
 mod session;
@@ -20,6 +22,7 @@ mod user;
 use clap::{Args, Parser, Subcommand};
 use klamm_record_text::units;
 
+pub(crate) use self::internal_topics::reject_internal;
 pub(crate) use self::session::Session;
 use crate::connection::{ConnectionArgs, is_kafka_script};
 use crate::failure::{Failure, Outcome};

@@ -33,6 +33,7 @@ impl Session {
             );
         }
         let mut properties = client_properties::prepare(terminal, &target.properties)?;
+        admin::fail_fast(&mut properties);
         properties::set_default(&mut properties, "client.id", "klamm");
         properties::set_default(&mut properties, "default.api.timeout.ms", "15000");
         let config = admin::client_config(&terminal.io, &target.servers, EndpointKind::Brokers, &properties)?;
@@ -47,22 +48,17 @@ impl Session {
     pub(crate) async fn registry(&self) -> Result<RegistryClient, Failure> {
         let locator = self.registry_locator();
         match locator.discover(Some(&self.admin)).await {
-            Err(Failure::Client(error)) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => Err(
-                failure!("Finding the schema registry requires DescribeConfigs on the cluster. {REGISTRY_REMEDY}"),
-            ),
+            Err(failure) if failure.is_cluster_denial() => {
+                bail!("Finding the schema registry requires DescribeConfigs on the cluster. {REGISTRY_REMEDY}")
+            }
             discovery => locator.connect(discovery?).await,
         }
     }
 
-    /// Like [`Self::registry`], but returns `None` if the brokers hold no schemas or do not reveal their registry to this user.
+    /// Like [`Self::registry`], but returns `None` if the brokers hold no schemas. A denial stays a [`Failure::Client`].
     pub(crate) async fn find_registry(&self) -> Result<Option<RegistryClient>, Failure> {
         let locator = self.registry_locator();
-        let discovery = match locator.discover(Some(&self.admin)).await {
-            Err(Failure::Client(error)) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
-                return Ok(None);
-            }
-            discovery => discovery?,
-        };
+        let discovery = locator.discover(Some(&self.admin)).await?;
         if let Discovery::Brokers(brokers) = &discovery
             && !(brokers.serve_registry() && brokers.may_have_schemas().await?)
         {
@@ -117,11 +113,20 @@ impl Session {
         let Failure::Client(error) = &failure else {
             return failure;
         };
-        let reason = printable(&java::error_message(error));
-        let is_unreachable = matches!(error, ClientError::Timeout(_) | ClientError::NoResolvableServer);
+        let reason = match error {
+            ClientError::NoListener(_) => "no broker listens there".to_owned(),
+            error => printable(&java::error_message(error)),
+        };
+        let is_unreachable = matches!(
+            error,
+            ClientError::Timeout(_) | ClientError::NoResolvableServer | ClientError::NoListener(_)
+        );
         let remedy = match &self.target.profile {
             Some(name) if error.code() == Some(ErrorCode::INCONSISTENT_CLUSTER_ID) => {
                 format!("If the cluster was recreated, run `klamm profile pin {name}`.")
+            }
+            Some(name) if matches!(error, ClientError::NoListener(_)) => {
+                format!("Start the cluster, or check its address with `klamm profile describe {name}`.")
             }
             Some(name) if is_unreachable || error.is_authentication_failure() => {
                 format!("`klamm profile describe {name}` shows the settings.")

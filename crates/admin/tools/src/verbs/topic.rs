@@ -4,7 +4,7 @@ use clap::value_parser;
 use klamm_client::{
     Admin, ClientError, EARLIEST_TIMESTAMP, IsolationLevel, LATEST_TIMESTAMP, new_topic, resource_type,
 };
-use klamm_config::{Scope, StateTopic};
+use klamm_config::Scope;
 use klamm_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use klamm_protocol::messages::metadata_response::MetadataResponseTopic;
 use klamm_types::{ErrorCode, TopicPartition};
@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::output::{Columns, Output, format_fields, format_section, format_settings};
 use super::session::{access_remedy, explain_change};
-use super::{Actions, Session, units};
+use super::{Actions, Session, reject_internal, retention, units};
 use crate::admin::PARTITIONS_PER_PAGE;
 use crate::failure::{Failure, Outcome, bail};
 use crate::terminal::{Terminal, printable};
@@ -88,7 +88,7 @@ pub(super) struct AlterArgs {
     /// Allow an internal topic; new partitions break its groups, transactions or schemas
     #[arg(long)]
     internal: bool,
-    /// Do not prompt before reducing the retention
+    /// Do not prompt before a change that deletes records
     #[arg(short, long)]
     yes: bool,
 }
@@ -118,10 +118,15 @@ pub(super) async fn run(args: &Actions<Action>, session: &Session, terminal: &mu
             yes,
         } => {
             let found = find(admin, names, *if_exists).await?;
-            if !*internal {
-                reject_internal(&found, "delete")?;
-            }
             let names = Vec::from_iter(found.into_iter().filter_map(|topic| topic.name));
+            if !*internal {
+                reject_internal(
+                    &admin.client,
+                    &Vec::from_iter(names.iter().map(String::as_str)),
+                    "delete",
+                )
+                .await?;
+            }
             let mut results = Vec::new();
             if !names.is_empty() {
                 session
@@ -171,20 +176,6 @@ pub(super) async fn list_names(admin: &Admin) -> Result<Vec<String>, ClientError
         .into_iter()
         .filter_map(|topic| topic.name)
         .collect())
-}
-
-/// Brokers do not flag the topics of schemas, audit events, tiered storage and mirrors as internal, so their names count too.
-fn reject_internal(topics: &[MetadataResponseTopic], action: &str) -> Outcome {
-    for topic in topics {
-        let name = topic.name.as_deref().unwrap_or_default();
-        if topic.is_internal || [klamm_registry::TOPIC, AUDIT_TOPIC].contains(&name) || StateTopic::find(name).is_some()
-        {
-            bail!(
-                "The topic '{name}' holds the cluster's own state. Add --internal to {action} it. Nothing was changed."
-            );
-        }
-    }
-    Ok(())
 }
 
 fn summarize(topic: &MetadataResponseTopic) -> Value {
@@ -261,25 +252,27 @@ async fn alter(session: &Session, args: &AlterArgs, output: &mut Output<'_, '_>)
     let name = &args.name;
     let found = find(admin, std::slice::from_ref(name), false).await?;
     if !args.internal {
-        reject_internal(&found, "alter")?;
+        reject_internal(&admin.client, &[name], "alter").await?;
     }
     let current = found.first().map_or(0, |topic| topic.partitions.len() as i32);
     if args.partitions.is_some_and(|count| count < current) {
         bail!("The topic '{name}' has {current} partitions, and partitions cannot be removed. Nothing was changed.");
     }
     check_config_keys(admin, name, &args.unset).await?;
-    if report_reduced_retention(admin, args, output.terminal).await? {
-        let question = format!("Delete the records of {name} that exceed the new retention?");
-        session.confirm(&question, args.yes, output.terminal).await?;
-    } else {
-        session.name_cluster(output.terminal).await?;
-    }
     let mut changes = Vec::from_iter(
         args.config
             .iter()
             .map(|(key, value)| (key.clone(), Some(value.clone()))),
     );
     changes.extend(args.unset.iter().map(|key| (key.clone(), None)));
+    let deletions = Box::pin(retention::describe_deletions(admin, name, &changes)).await?;
+    if deletions.is_empty() {
+        session.name_cluster(output.terminal).await?;
+    } else {
+        output.terminal.error_line(deletions.join("\n"))?;
+        let question = format!("Delete the records of {name} that the new configs do not keep?");
+        session.confirm(&question, args.yes, output.terminal).await?;
+    }
     // The configs come first, because adding partitions cannot be undone.
     if !changes.is_empty() {
         admin
@@ -306,29 +299,6 @@ async fn alter(session: &Session, args: &AlterArgs, output: &mut Output<'_, '_>)
     output.print_results("Altered", "topic", vec![(name.clone(), Ok(()))])
 }
 
-/// Prints each retention limit that the command reduces, with its unit, and returns whether there is one.
-async fn report_reduced_retention(
-    admin: &Admin,
-    args: &AlterArgs,
-    terminal: &mut Terminal<'_>,
-) -> Result<bool, Failure> {
-    let mut is_reduced = false;
-    for (key, value) in args.config.iter().filter(|(key, _)| key.starts_with("retention.")) {
-        let entries = admin.describe_configs(resource_type::TOPIC, &args.name, false).await?;
-        let entry = entries.iter().find(|entry| entry.name == *key);
-        let old = entry.and_then(|entry| entry.value.as_deref()?.parse::<i64>().ok());
-        if let Some((old, new)) = old.zip(value.parse::<i64>().ok())
-            && new >= 0
-            && (old < 0 || new < old)
-        {
-            let [old, new] = [old, new].map(|number| units::format_value(key, number));
-            terminal.error_line(format!("This reduces {key} from {old} to {new}."))?;
-            is_reduced = true;
-        }
-    }
-    Ok(is_reduced)
-}
-
 /// Rejects unknown keys, because a broker reports success for deleting them. Other brokers can have more keys than Klamm.
 async fn check_config_keys(admin: &Admin, topic: &str, keys: &[String]) -> Outcome {
     for key in keys {
@@ -352,7 +322,6 @@ fn parse_config(text: &str) -> Result<(String, String), String> {
     Ok((key.trim().to_owned(), units::to_plain_value(key.trim(), value.trim())?))
 }
 
-const AUDIT_TOPIC: &str = "__klamm_audit";
 const LIST: Columns<'_> = &[
     ("TOPIC", "name"),
     ("PARTITIONS", "partitionCount"),
