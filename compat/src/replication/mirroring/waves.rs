@@ -65,9 +65,9 @@ pub(crate) fn in_waves(context: &CaseContext<'_>) -> Result<()> {
         )?;
         // The member of a stopped Streams application stays in its group until its session expires.
         destination.wait_for("a proven dry run", |destination| {
-            run_mirror(destination, &format!("promote main {selection} --dry-run")).map(|()| true)
+            run_mirror(destination, &format!("promote main {selection} {UNDO_FENCE} --dry-run")).map(|()| true)
         })?;
-        run_mirror(&destination, &format!("promote main {selection}"))?;
+        run_mirror(&destination, &format!("promote main {selection} {UNDO_FENCE}"))?;
         moved.push(start_client(
             &destination,
             &directory.join("destination"),
@@ -125,6 +125,7 @@ fn run_tool(cluster: &ReplicatedCluster, line: &str) -> Result<()> {
     klamm::tool(&cluster.bootstrap()[0], line).run_checked().map(drop)
 }
 
+const UNDO_FENCE: &str = "--undo-revocations User:*";
 const PREFIXED: &str = "--resource-pattern-type prefixed";
 const TIMEOUT: Duration = Duration::from_secs(120);
 const PROPERTIES: [(&str, &str); 9] = [

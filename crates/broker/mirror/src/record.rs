@@ -55,7 +55,7 @@ pub enum SyncedKind {
     Group,
     ShareGroup,
     Acl,
-    /// The time at which the sync copied the revocation of a write permission.
+    /// A grant of write access that the sync has deleted. The value is the time of the deletion, which only release 0.4.0 uses.
     Revocation,
 }
 

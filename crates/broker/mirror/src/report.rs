@@ -59,6 +59,9 @@ pub struct PartitionReport {
     pub acknowledged_gaps: Vec<Gap>,
     /// Whether the source may have compacted offsets before they were copied.
     pub has_holes: bool,
+    /// Whether the topic is compacted now, or `None` from an older broker.
+    #[serde(default)]
+    pub is_compacted: Option<bool>,
     /// Whether one of these holes may have been the marker of a copied transaction.
     pub may_lack_marker: bool,
     /// Whether one of the open transactions has ended on the source, although no marker was left to copy.

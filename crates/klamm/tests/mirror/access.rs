@@ -40,17 +40,28 @@ fn a_promotion_undoes_the_fence_of_the_source() {
         destination.produce(topic, batch(BatchSpec::default(), 0..1)) == Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED)
     };
     wait_until(|| is_denied("t-removed") && is_denied("t-denied"));
+    let undecided = destination.mirror("promote main", 1);
+    for (topic, option) in [("t-banned", "'User:ANONYMOUS'"), ("t-denied", "'User:*'")] {
+        assert_finding(
+            &undecided["problems"],
+            "permission",
+            &[topic, "--undo-revocations", option],
+        );
+    }
+    let undo = "--undo-revocations User:ANONYMOUS --undo-revocations User:*";
     assert_finding(
-        &destination.mirror("promote main --dry-run --timeout 120", 0)["notes"],
+        &destination.mirror(&format!("promote main {undo} --dry-run --timeout 120"), 0)["notes"],
         "permission",
         &["restores", "t-banned"],
     );
-    destination.mirror("promote main --topics t-removed,t-denied", 0);
+    assert!(is_denied("t-removed") && is_denied("t-denied"));
+    destination.mirror(&format!("promote main --topics t-removed,t-denied {undo}"), 0);
     destination.mirror("promote main --topics t-banned --keep-revocations", 0);
 
     // The fence of the last wave also covers the topics that have moved.
     acls(&format!("--add --deny-principal User:* --operation Write {prefix}"));
-    destination.mirror("promote main", 0);
+    destination.mirror("promote main", 1);
+    destination.mirror("promote main --undo-revocations User:*", 0);
     for topic in ["t-removed", "t-denied", "t-last"] {
         destination.append(topic, 0..1);
     }
@@ -58,20 +69,55 @@ fn a_promotion_undoes_the_fence_of_the_source() {
 }
 
 #[test]
-fn a_ban_that_precedes_the_last_record_is_not_undone() {
+fn only_the_named_revocations_are_undone_whatever_the_timestamps() {
     let source = Site::start_source(SECURED);
     let destination = Site::start_destination(SECURED);
     source.create_topics(&["orders"]);
-    let grant = "--allow-principal User:mallory --operation Write --topic orders";
-    source.node.run_tool(&format!("acls --add {grant}"));
+    let grants = "--allow-principal User:mallory --allow-principal User:app --operation Write --topic orders";
+    source.node.run_tool(&format!("acls --add {grants}"));
     destination.create_mirror(&source, "main --acls");
     wait_until(|| destination.node.run_tool("acls --list").contains("mallory"));
-    source.node.run_tool(&format!("acls --force --remove {grant}"));
     let in_2100 = Timestamp(4_102_444_800_000);
     assert_eq!(source.produce("orders", batches::keyless(in_2100, b"later")), Ok(0));
-    let promoted = destination.mirror("promote main", 2);
+    source.node.run_tool(&format!("acls --force --remove {grants}"));
+    let line = "promote main --undo-revocations User:app";
+    assert_finding(&destination.mirror(line, 1)["problems"], "permission", &["mallory"]);
+    let misspelled = destination.mirror(
+        "promote main --undo-revocations User:ap --keep-revocations --dry-run --timeout 120",
+        2,
+    );
+    assert_finding(
+        &misspelled["notes"],
+        "permission",
+        &["no revocation of User:ap is known"],
+    );
+    let promoted = destination.mirror(&format!("{line} --keep-revocations"), 0);
     assert_finding(&promoted["notes"], "permission", &["mallory", "stays in effect"]);
-    destination.node.run_tool("acls --list").assert_lacks("mallory");
+    let acls = destination.node.run_tool("acls --list");
+    acls.assert_contains("User:app");
+    acls.assert_lacks("mallory");
+}
+
+#[test]
+fn an_undone_denial_does_not_return_with_a_later_wave() {
+    let source = Site::start_source(SECURED);
+    let destination = Site::start_destination(SECURED);
+    source.create_topics(&["t-first", "t-last"]);
+    let acls = |site: &Site, line: &str| site.node.run_tool(&format!("acls --add {line}"));
+    // The denial restricts only a grant that this cluster's operator has created.
+    acls(
+        &source,
+        "--deny-principal User:* --operation Write --topic t- --resource-pattern-type prefixed",
+    );
+    acls(
+        &destination,
+        "--allow-principal User:app --operation Write --topic t-first",
+    );
+    destination.create_mirror(&source, "main --acls");
+    destination.mirror("promote main --topics t-first --undo-revocations User:*", 0);
+    acls(&source, "--allow-principal User:reader --operation Read --topic t-last");
+    wait_until(|| destination.node.run_tool("acls --list").contains("User:reader"));
+    destination.node.run_tool("acls --list").assert_lacks("DENY");
 }
 
 #[test]
@@ -87,14 +133,14 @@ fn a_fence_that_precedes_the_first_sync_of_acls_is_reported() {
     }
     destination.create_mirror(&source, "main --acls");
     wait_until(|| destination.node.run_tool("acls --list").contains("User:app"));
-    let preview = destination.mirror("promote main --dry-run --timeout 120", 2);
-    for topic in ["removed", "denied"] {
-        assert_finding(
-            &preview["notes"],
-            "permission",
-            &[topic, "no ACL lets a producer write"],
-        );
-    }
+    let preview = destination.mirror("promote main --dry-run --timeout 120", 1);
+    assert_finding(&preview["problems"], "permission", &["denied", "--undo-revocations"]);
+    let preview = destination.mirror("promote main --topics removed --dry-run --timeout 120", 2);
+    assert_finding(
+        &preview["notes"],
+        "permission",
+        &["removed", "no ACL lets a producer write"],
+    );
     destination
         .node
         .run_tool("acls --add --allow-principal User:app --producer --topic removed");

@@ -153,6 +153,24 @@ fn a_promotion_reports_the_start_time_of_its_mirror() {
 }
 
 #[test]
+fn the_commands_wait_for_the_copy_of_a_new_topic() {
+    let source = Site::start_source("");
+    let destination = Site::start_destination("klamm.mirror.sync.interval.ms=4000\n");
+    source.create_topics(&["orders"]);
+    destination.create_mirror(&source, "main");
+    destination.mirror("status main --wait --timeout 120", 0);
+    for (topic, line) in [
+        ("listed", "status main --wait"),
+        ("compared", "verify main"),
+        ("checked", "promote main --dry-run"),
+    ] {
+        source.create_topics(&[topic]);
+        let output = destination.mirror(line, 0);
+        assert!(output.to_string().contains(topic), "{line}: {output}");
+    }
+}
+
+#[test]
 fn the_commands_report_topics_that_are_not_copied() {
     let source = Site::start_source("");
     let destination = Site::start_destination("");

@@ -133,6 +133,8 @@ fn check_verification_of_gap(copied: i64, end: i64) {
     destination.mirror("resume main", 0);
     source.append("orders", end..end + 10);
     destination.await_end_offset("orders", end + 10);
+    let notes = destination.try_mirror("status main").1["mirrors"][0]["notes"].to_string();
+    assert!(notes.contains("was lost") && !notes.contains("tombstones"), "{notes}");
     if copied == 0 {
         // Both logs now start after the gap.
         destination.mirror("verify main", 0);

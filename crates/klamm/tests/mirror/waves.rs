@@ -136,6 +136,38 @@ fn the_first_pending_offset_commit_of_a_group_prevents_a_promotion() {
     );
 }
 
+#[test]
+fn a_pending_commit_in_a_new_topic_of_a_group_without_members_prevents_a_promotion() {
+    let (source, destination) = Site::start_mirrored(&["orders", "pending"]);
+    source.commit("orders", 3);
+    start_offset_commit(&source);
+    assert_finding(
+        &destination.mirror("promote main", 1)["problems"],
+        "source",
+        &["billing"],
+    );
+}
+
+#[test]
+fn a_consumer_without_membership_is_detected_by_its_commits() {
+    let (source, destination) = Site::start_mirrored(&["orders"]);
+    source.commit("orders", 10);
+    let line = "promote main --dry-run --timeout 120";
+    assert_finding(
+        &destination.mirror(line, 0)["notes"],
+        "offsets",
+        &["billing", "without membership"],
+    );
+    let output = std::thread::scope(|scope| {
+        let promotion = scope.spawn(|| destination.mirror(line, 2));
+        for offset in (11..).take_while(|_| !promotion.is_finished()) {
+            source.commit("orders", offset);
+        }
+        promotion.join().unwrap()
+    });
+    assert_finding(&output["notes"], "offsets", &["billing still commits"]);
+}
+
 /// Commits an offset of the topic `pending` in a transaction that stays open.
 fn start_offset_commit(source: &Site) {
     source.call(4, &requests::find_coordinator(1, "app"));

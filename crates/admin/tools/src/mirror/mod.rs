@@ -92,9 +92,14 @@ pub(crate) const OPTIONS: &[Opt] = &[
         "keep-deleted-records",
         "Keep the copied records that the source has deleted, even if they have expired.",
     ),
+    text(
+        "undo-revocations",
+        "principal",
+        "Restore the write access that the source has revoked from this principal, such as 'User:*'. Can be repeated.",
+    ),
     flag(
         "keep-revocations",
-        "Do not restore the write access that the source has revoked in the last 24 hours.",
+        "Keep the source's other revocations of write access in this cluster.",
     ),
     flag("cancel", "Cancel an unfinished promotion, and continue copying."),
     text(
@@ -150,7 +155,7 @@ pub(crate) const ACTIONS: &[Action] = &[
         name: "promote",
         about: "Prove that clients see the same as at the source, and make the topics writable",
         options: "topics source-config accept-gaps keep-deleted-records keep-revocations cancel compare \
-                  follow-log-start dry-run timeout json verbose",
+                  undo-revocations follow-log-start dry-run timeout json verbose",
     },
     Action {
         name: "failover",
@@ -165,7 +170,6 @@ pub(crate) const ACTIONS: &[Action] = &[
 ];
 
 const ABOUT: &str = "Copies the topics of another Kafka cluster with their offsets. --bootstrap-server is the destination.\n\
-                     Usage: klamm mirror ACTION NAME [options]\n\
                      Exits with 0 on success, with 2 if the result is unknown or unproven, and with 1 otherwise.";
 
 pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome {
@@ -183,6 +187,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
             "accept-gaps",
             "keep-deleted-records",
             "keep-revocations",
+            "undo-revocations",
             "follow-log-start",
             "compare",
         ],

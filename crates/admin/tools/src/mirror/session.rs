@@ -8,6 +8,7 @@ use klamm_client::Client;
 use klamm_io::time;
 use klamm_mirror::SourceLocation;
 use klamm_mirror::status::{Finding, FindingKind};
+use klamm_mirror::sync::RevocationChoice;
 use klamm_mirror_runtime::operations::{
     ComparisonScope, CreateRequest, CutoverRequest, OperationError, Operator, Outcome, Selection, UpdateRequest,
     Verification,
@@ -17,7 +18,7 @@ use klamm_mirror_runtime::source::{Source, SourceError, TokenCache};
 use super::settings;
 use super::status::POLL_INTERVAL;
 use crate::balance::number;
-use crate::failure::{Failure, failure};
+use crate::failure::{Failure, bail_usage, failure};
 use crate::options::Options;
 use crate::progress_bar::ProgressBar;
 use crate::terminal::Terminal;
@@ -80,7 +81,11 @@ impl<'a> Session<'a> {
             accepts_gaps: self.options.has("accept-gaps"),
             follows_log_start: self.options.has("follow-log-start"),
             keeps_deleted_records: self.options.has("keep-deleted-records"),
-            keeps_revocations: self.options.has("keep-revocations"),
+            revocations: RevocationChoice {
+                undone_principals: parse_principals(self.options)?,
+                keeps_others: self.options.has("keep-revocations"),
+            },
+            new_topic_timeout: self.timeout,
             comparison: match self.options.value("compare")? {
                 Some("all") => ComparisonScope::All,
                 Some("compacted") | None => ComparisonScope::Compacted,
@@ -248,6 +253,17 @@ impl<'a> Session<'a> {
             )
         })
     }
+}
+
+/// Returns the arguments of `--undo-revocations`. They are not split at commas, which the names of certificates contain.
+fn parse_principals(options: &Options) -> Result<BTreeSet<String>, Failure> {
+    let parse = |principal: &str| {
+        if !principal.contains(':') {
+            bail_usage!("--undo-revocations takes a principal with its type, such as 'User:{principal}'");
+        }
+        Ok(principal.to_owned())
+    };
+    options.values("undo-revocations").map(parse).collect()
 }
 
 fn show_progress(terminal: &mut Terminal<'_>) -> impl FnMut(u64, u64) {

@@ -53,6 +53,7 @@ async fn wait(session: &Session<'_>, operators: &[Operator], lag_max: u64, termi
     // The bar, and the lowest lag that it has shown.
     let mut progress: Option<(ProgressBar, u64)> = None;
     let mut caught_up_since = None;
+    let mut was_synced = false;
     loop {
         let waited = terminal.io.clock.monotonic().since(start);
         let is_late = session.timeout.is_some_and(|timeout| waited >= timeout);
@@ -73,6 +74,10 @@ async fn wait(session: &Session<'_>, operators: &[Operator], lag_max: u64, termi
         let problems = || mirrors.iter().flat_map(|status| &status.problems);
         let has_only_gaps = problems().all(|problem| problem.kind == FindingKind::Gap);
         let has_failure = problems().any(|problem| problem.kind == FindingKind::Failure);
+        // The topics are read before the sync's report, so they are complete only in the next observation.
+        let has_all_topics = was_synced || mirrors.iter().all(is_sync_stopped);
+        was_synced = mirrors.iter().all(|status| has_synced(status, waited));
+        let is_caught_up = is_caught_up && (has_all_topics || !has_only_gaps);
         let is_settled =
             is_caught_up && (has_only_gaps || waited >= *caught_up_since.get_or_insert(waited) + SYNC_WAIT_MAX);
         if is_settled || is_halted || is_late || has_failure {
@@ -108,6 +113,18 @@ fn has_caught_up(topic: &TopicStatus, lag_max: u64, waited: Duration) -> bool {
             .is_some_and(|age| Duration::from_millis(age) < waited);
         partition.lag.records.is_some_and(|lag| lag <= lag_max) && (is_fresh || lag_max > 0)
     })
+}
+
+/// Returns whether a mirror has looked for new topics since the wait started.
+fn has_synced(status: &MirrorStatus, waited: Duration) -> bool {
+    is_sync_stopped(status)
+        || status
+            .sync_age_ms
+            .is_some_and(|age| Duration::from_millis(age) < waited)
+}
+
+fn is_sync_stopped(status: &MirrorStatus) -> bool {
+    status.mirror.is_closed || status.mirror.definition.is_paused
 }
 
 fn worst_health(mirrors: &[MirrorStatus]) -> Health {

@@ -49,10 +49,18 @@ pub(super) struct Status {
     pub(super) may_lack_marker: bool,
     /// The source's last stable offset when the copy last had all of its records.
     pub(super) source_stable_offset: Option<Offset>,
+    pub(super) transactions: OpenTransactions,
     pub(super) lag: Option<LagTracker>,
     /// The confirmation time of the fetch session in which the partition waits. All its partitions share it, so that idle
     /// ones need no update.
     pub(super) confirmed_at_ms: Option<Arc<AtomicI64>>,
+}
+
+/// The copied transactions that were open at the last report.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct OpenTransactions {
+    count: u32,
+    has_ended_on_source: bool,
 }
 
 impl MirrorReports {
@@ -114,8 +122,8 @@ impl LedPartition {
         let status = self.status.lock().report(now_ms);
         let source_stable_offset = self.status.lock().source_stable_offset;
         let log = self.leader.log()?;
-        let open = self.mirrored_transactions()?;
-        let has_ended_on_source = |producer: &ActiveProducer| producer.current_txn_start_offset < source_stable_offset;
+        let open = self.mirrored_transactions();
+        let open = self.status.lock().observe_transactions(open, source_stable_offset)?;
         let (gaps, acknowledged_gaps) = self.status.lock().split_gaps(log.start);
         Ok(PartitionReport {
             gaps,
@@ -126,14 +134,36 @@ impl LedPartition {
             log_start_offset: log.start.0,
             high_watermark: log.high_watermark.0,
             log_end_offset: log.end.0,
-            open_transactions: open.len() as u32,
-            has_missed_marker: status.has_holes && open.iter().any(has_ended_on_source),
+            is_compacted: Some(log.tombstone_retention_ms.is_some()),
+            open_transactions: open.count,
+            has_missed_marker: status.has_holes && open.has_ended_on_source,
             ..status
         })
     }
 }
 
 impl Status {
+    /// Summarizes the open transactions. A write that waits for the disk hides them, but only if there is at least one, so the
+    /// last summary stands in for them.
+    fn observe_transactions(
+        &mut self,
+        open: Result<Vec<ActiveProducer>, PartitionError>,
+        source_stable_offset: Option<Offset>,
+    ) -> Result<OpenTransactions, PartitionError> {
+        match open {
+            Ok(open) => {
+                let has_ended = |producer: &ActiveProducer| producer.current_txn_start_offset < source_stable_offset;
+                self.transactions = OpenTransactions {
+                    count: open.len() as u32,
+                    has_ended_on_source: open.iter().any(has_ended),
+                };
+            }
+            Err(PartitionError::SlowDisk) => self.transactions.count = self.transactions.count.max(1),
+            Err(error) => return Err(error),
+        }
+        Ok(self.transactions)
+    }
+
     /// Returns the open and the acknowledged gaps. A gap ends once the copy's log starts after it.
     pub(super) fn split_gaps(&self, log_start: Offset) -> (Vec<Gap>, Vec<Gap>) {
         let gaps = self.gaps.values().filter(|gap| gap.end_offset > log_start.0);
@@ -175,3 +205,16 @@ impl Status {
 
 /// The confirmation of a healthy idle session reaches this age, which is no lag, because a record would complete the fetch.
 const LONG_POLL_AGE_MS: u64 = 1500;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_write_hides_neither_the_partition_nor_its_open_transaction() {
+        let mut status = Status::default();
+        let mut count = |open| status.observe_transactions(open, None).unwrap().count;
+        assert_eq!(count(Err(PartitionError::SlowDisk)), 1);
+        assert_eq!(count(Ok(Vec::new())), 0);
+    }
+}

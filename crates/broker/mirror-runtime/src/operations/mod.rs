@@ -8,6 +8,7 @@ mod cutover;
 mod deletion;
 mod destination;
 mod log_starts;
+mod new_topics;
 mod outcome;
 mod partition_reader;
 mod pausing;
@@ -24,6 +25,7 @@ use std::time::Duration;
 
 use klamm_client::Client;
 use klamm_mirror::status::{Finding, FindingKind, MirrorStatus};
+use klamm_mirror::sync::RevocationChoice;
 use klamm_mirror::{Definition, Filter, Matcher, Mirror};
 
 use self::destination::{Destination, Observation};
@@ -65,9 +67,10 @@ pub struct CutoverRequest {
     pub follows_log_start: bool,
     /// Whether a promotion keeps the copied records that the source has deleted, even if they have expired.
     pub keeps_deleted_records: bool,
-    /// Whether a promotion keeps the source's recent revocations of write access.
-    pub keeps_revocations: bool,
+    pub revocations: RevocationChoice,
     pub comparison: ComparisonScope,
+    /// The limit on the wait for the copies of new topics, or `None` for a default that suits the metadata sync.
+    pub new_topic_timeout: Option<Duration>,
 }
 
 /// The partitions whose records a promotion compares.

@@ -69,7 +69,7 @@ impl OperationError {
     pub fn is_transient(&self) -> bool {
         match self {
             Self::Destination(error) | Self::Source(error) => {
-                error.is_retriable() || matches!(error, ClientError::Timeout(_))
+                error.is_retriable() || matches!(error, ClientError::Timeout(_) | ClientError::NoListener(_))
             }
             Self::Rejected(_) => false,
         }

@@ -21,7 +21,7 @@ use super::destination::{Destination, Observation, names_of};
 use super::log_starts::LogStarts;
 use super::outcome::convert;
 use super::proof::Proof;
-use super::{CutoverRequest, Outcome, Result, Selection, cutover, topic_configs, verification};
+use super::{CutoverRequest, Outcome, Result, Selection, cutover, new_topics, topic_configs, verification};
 use crate::store::HistoryReader;
 use crate::sync::{MirrorSync, PromotionStep};
 
@@ -120,6 +120,10 @@ pub(super) async fn cancel(destination: &Destination, selection: &Selection) -> 
 impl Promotion<'_> {
     /// Runs all checks. Except in a dry run, the topics of a proof without problems have stopped copying.
     async fn check(&mut self) -> Result<(Proof, LogStarts)> {
+        let selection = &self.request.selection;
+        let copies =
+            new_topics::wait_for_copies(self.destination, self.source, selection, self.request.new_topic_timeout);
+        Box::pin(copies).await?;
         let mut proof = Box::pin(self.wait_for_proof()).await?;
         if Box::pin(self.prove_records(&mut proof)).await? && proof.problems.is_empty() {
             // The comparison may have taken hours.
@@ -127,7 +131,10 @@ impl Promotion<'_> {
             proof = Box::pin(self.wait_for_proof()).await?;
             proof.require_ends(&compared_ends);
         }
-        if proof.is_pending() && !self.request.is_dry_run {
+        if proof.is_pending() && self.request.is_dry_run {
+            // As in a promotion, a second sync detects the groups that still commit.
+            proof.problems = Box::pin(self.sync(&proof, PromotionStep::DryRun)).await;
+        } else if proof.is_pending() {
             proof = Box::pin(self.stop(proof)).await?;
         }
         let mut starts = LogStarts::default();
@@ -245,7 +252,9 @@ impl Promotion<'_> {
         if !topics.is_empty() {
             let sync = MirrorSync::new(self.source, &self.destination.store, &status.mirror);
             let mut outcome = sync.refresh_offsets(&topics).await;
-            outcome.notes.retain(|note| note.kind == SyncFindingKind::Offsets);
+            outcome
+                .notes
+                .retain(|note| note.kind == SyncFindingKind::Offsets && note.topic.is_some());
             notes.extend(outcome.problems.into_iter().chain(outcome.notes));
         }
         notes
@@ -342,7 +351,9 @@ impl Promotion<'_> {
         let status = &proof.observation.status;
         let topics = names_of(status.read_only_topics());
         let sync = MirrorSync::new(self.source, &self.destination.store, &status.mirror);
-        self.synced = Box::pin(sync.sync_for_promotion(&topics, step, self.request.keeps_revocations)).await;
+        let synced = Box::pin(sync.sync_for_promotion(&topics, step, &self.request.revocations)).await;
+        let earlier = std::mem::replace(&mut self.synced, synced);
+        self.synced.report_new_commits(&earlier);
         self.synced.problems.drain(..).map(convert).collect()
     }
 }

@@ -18,7 +18,7 @@ use super::destination::{Destination, names_of};
 
 use super::partition_reader::{FetchTurns, PartitionReader};
 use super::source_topics::{Offsets, SourceTopics, partitions_of};
-use super::{ComparisonScope, CutoverRequest, OperationError, Outcome, Result, Selection, topic_configs};
+use super::{ComparisonScope, CutoverRequest, OperationError, Outcome, Result, Selection, new_topics, topic_configs};
 
 #[derive(Clone, Debug, Default)]
 pub struct Verification {
@@ -74,12 +74,22 @@ pub(super) async fn verify(
     selection: &Selection,
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<Verification> {
-    let earlier = destination.observe(selection).await?;
+    let (earlier, expected) = Box::pin(new_topics::wait_for_copies(destination, source, selection, None)).await?;
     let verifier = Box::pin(Verifier::new(destination, source, &earlier.status, selection)).await?;
     // Only the reports that are read after the offsets have all gaps and holes up to those offsets.
-    let observation = destination.observe(selection).await?;
+    let mut observation = destination.observe(selection).await?;
+    let mut source_topics = SourceTopics::read(source, &observation.status.mirror.definition, selection).await?;
+    // Like later records, the topics that are newer than the offsets are not compared.
+    let listed = BTreeSet::from_iter(names_of(&earlier.status.topics));
+    let mut newer = std::mem::take(&mut source_topics.matching);
+    newer.extend(names_of(&observation.status.topics));
+    newer.retain(|name| !expected.contains(name) && !listed.contains(name));
+    source_topics.matching = expected;
+    observation
+        .status
+        .topics
+        .retain(|topic| listed.contains(topic.entry.name.as_str()));
     let status = &observation.status;
-    let source_topics = SourceTopics::read(source, &status.mirror.definition, selection).await?;
     let mut problems = source_topics.find_missing(&observation);
     selection.require_match(status.topics.len() + problems.len())?;
     for topic in &status.topics {
@@ -91,6 +101,14 @@ pub(super) async fn verify(
     let (mut verification, doubts) = verifier.run(verifier.plan(&status.topics), progress).await;
     verification.outcome.problems.extend(reject_doubts(&doubts));
     verification.outcome.problems.extend(problems);
+    let note = Finding::new(
+        FindingKind::NotCompared,
+        "the topic was created after the comparison started",
+    );
+    verification
+        .outcome
+        .notes
+        .extend(newer.iter().map(|name| note.clone().for_topic(name)));
     verification.outcome.topics = names_of(&status.topics);
     Ok(verification)
 }

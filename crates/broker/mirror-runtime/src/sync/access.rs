@@ -1,16 +1,17 @@
-//! Checks for a promotion that the clients of its topics keep their access, and undoes the operator's fence of the source.
+//! Checks for a promotion that the clients of its topics keep their access, and undoes the revocations that the operator names.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use klamm_authorizer::{Acl, Operation, PermissionType, ResourceType};
-use klamm_client::{Client, IsolationLevel};
+use klamm_client::Client;
 use klamm_mirror::status::Check;
-use klamm_mirror::sync::{AclScope, SyncFindingKind, applies_to_writers, lacks_writer, restricts_writes};
-use klamm_types::TopicPartition;
+use klamm_mirror::sync::{
+    AclScope, RevocationChoice, SyncFindingKind, has_write_grant, lacks_writer, restricts_writes,
+};
 
 use super::acls::{self, SyncedAcls};
 use super::command::PromotionStep;
-use super::round::{Round, SyncResult, invalid, source_error};
+use super::round::{Round, SyncResult, invalid};
 use super::schemas::SCHEMAS_TOPIC;
 use crate::store::HistoryReader;
 
@@ -19,7 +20,7 @@ pub(super) async fn sync(
     source: &Client,
     history: &mut HistoryReader,
     step: PromotionStep,
-    keeps_revocations: bool,
+    choice: &RevocationChoice,
 ) -> SyncResult {
     let topics = round.followed_topics();
     let groups = round.mirror.definition.groups.compile().map_err(invalid)?;
@@ -29,109 +30,116 @@ pub(super) async fn sync(
         moved_topics: BTreeSet::new(),
     };
     if !round.mirror.definition.syncs_acls {
-        return compare_unsynced(round, source, &scope, keeps_revocations).await;
+        if !choice.undone_principals.is_empty() {
+            let message =
+                "--undo-revocations requires a mirror with --acls; omit it, and grant the access with klamm acls";
+            return Err(invalid(message.to_owned()));
+        }
+        return compare_unsynced(round, source, &scope, choice.keeps_others).await;
     }
     let Some(synced) = Box::pin(acls::sync(round, source, history)).await? else {
         return Ok(());
     };
     report_local_denials(round, &scope, &synced.source, &synced.local);
-    for acl in synced
-        .withheld
-        .iter()
-        .filter(|acl| acl.resource_type == ResourceType::TOPIC && scope.selects(acl) == Ok(true))
-    {
-        if [Operation::READ, Operation::ALL].contains(&acl.operation)
-            || (keeps_revocations && acl.operation == Operation::WRITE)
-        {
-            add_difference(
-                round,
-                format!(
-                    "the source's change of {acl} is not copied, because clients have moved; apply it with klamm acls"
-                ),
-            );
-        }
-    }
-    if keeps_revocations {
-        report_missing_writers(round, &scope.topics, &synced.local, true);
-        return Ok(());
-    }
-    Box::pin(undo_revocations(round, source, &scope.topics, synced, step)).await
+    report_withheld(round, &scope, &synced, choice);
+    Box::pin(undo_revocations(round, &scope.topics, synced, step, choice)).await
 }
 
-async fn undo_revocations(
-    round: &mut Round<'_>,
-    source: &Client,
-    topics: &BTreeSet<&str>,
-    synced: SyncedAcls,
-    step: PromotionStep,
-) -> SyncResult {
-    let revoked = synced
-        .revocations
-        .find_recent(topics, &synced.local, round.store.cluster().wall_ms());
-    let mut fences = Vec::new();
-    for acl in revoked {
-        let limit_ms = synced.revocations.last_write_limit_ms(&acl);
-        if Box::pin(is_idle_since(round, source, topics, &acl, limit_ms)).await? {
-            fences.push(acl);
-        } else {
+/// Names the source's changes that the sync has not copied, because they also apply to the topics of an earlier wave.
+fn report_withheld(round: &mut Round<'_>, scope: &AclScope<'_>, synced: &SyncedAcls, choice: &RevocationChoice) {
+    for acl in &synced.withheld {
+        if acl.resource_type != ResourceType::TOPIC || scope.selects(acl) != Ok(true) {
+            continue;
+        }
+        let is_revocation = acl.operation == Operation::WRITE
+            && (acl.permission_type == PermissionType::ALLOW) == synced.local.contains(acl);
+        if is_revocation && choice.undone_principals.contains(&acl.principal) {
+            continue;
+        }
+        if is_revocation && !choice.keeps_others {
+            require_choice(round, acl);
+        } else if is_revocation || [Operation::READ, Operation::ALL].contains(&acl.operation) {
             let message = format!(
-                "the source's recent change of {acl} stays in effect here, because the source may have newer records; \
-                 if it serves the cutover, undo it with klamm acls after the promotion"
+                "the source's change of {acl} is not copied, because clients have moved; apply it with klamm acls"
             );
             add_difference(round, message);
         }
     }
-    let (writes, others): (Vec<_>, Vec<_>) = fences.into_iter().partition(|acl| acl.operation == Operation::WRITE);
-    for acl in others {
-        let message = format!(
-            "the source's recent change of {acl} also locks producers out of this cluster; revoke only Write, or pass \
-             --keep-revocations"
-        );
-        add_difference(round, message);
-    }
+}
+
+async fn undo_revocations(
+    round: &mut Round<'_>,
+    topics: &BTreeSet<&str>,
+    synced: SyncedAcls,
+    step: PromotionStep,
+    choice: &RevocationChoice,
+) -> SyncResult {
     let mut local = synced.local;
-    for acl in &writes {
-        let action = if restricts_writes(acl) {
-            local.remove(acl);
-            "deletes"
+    let mut grants = Vec::new();
+    let mut denials = Vec::new();
+    let mut unmatched = choice.undone_principals.clone();
+    for acl in synced.revocations.find(topics, &synced.source, &local) {
+        unmatched.remove(&acl.principal);
+        let is_named = choice.undone_principals.contains(&acl.principal);
+        if !is_named && choice.keeps_others {
+            add_note(round, format!("{}, which stays in effect here", describe(&acl)));
+        } else if !is_named {
+            require_choice(round, &acl);
+        } else if acl.operation != Operation::WRITE {
+            let message = "the promotion undoes only changes of Write, so correct it with klamm acls afterwards";
+            add_difference(round, format!("{}; {message}", describe(&acl)));
+        } else if restricts_writes(&acl) {
+            add_note(round, format!("the promotion deletes {acl} here"));
+            local.remove(&acl);
+            denials.push(acl);
         } else {
+            add_note(round, format!("the promotion restores {acl} here"));
             local.insert(acl.clone());
-            "restores"
-        };
-        let message =
-            format!("the promotion {action} {acl} here, so that producers can write; --keep-revocations prevents that");
-        round.outcome.notes.push(SyncFindingKind::Permission.finding(message));
+            grants.push(acl);
+        }
     }
-    report_missing_writers(round, topics, &local, false);
-    if step == PromotionStep::Stopped {
-        let (denials, grants): (Vec<_>, Vec<_>) = writes.into_iter().partition(restricts_writes);
+    // The mirror has no record of a grant that was deleted before its first sync of ACLs.
+    for principal in unmatched {
+        let is_withheld = synced.withheld.iter().any(|acl| acl.principal == principal);
+        if !is_withheld && !has_write_grant(&principal, topics, &local) {
+            let message = format!(
+                "no revocation of {principal} is known, and no ACL lets it write to these topics here; check the name, or \
+                 grant Write with klamm acls"
+            );
+            add_difference(round, message);
+        }
+    }
+    report_missing_writers(round, topics, &local, choice.keeps_others);
+    if step == PromotionStep::Stopped && round.outcome.problems.is_empty() {
         acls::create(round, &grants, &BTreeSet::new()).await?;
         acls::delete(round, &denials).await?;
     }
     Ok(())
 }
 
-/// Returns whether the source has no record from `time_ms` on, in those of `topics` to which `acl` applies.
-async fn is_idle_since(
-    round: &Round<'_>,
-    source: &Client,
-    topics: &BTreeSet<&str>,
-    acl: &Acl,
-    time_ms: i64,
-) -> SyncResult<bool> {
-    let mut times = BTreeMap::new();
-    for (name, topic) in &round.source.topics {
-        if topics.contains(name.as_str()) && applies_to_writers(acl, &BTreeSet::from([name.as_str()])) {
-            for partition in topic.leaders.keys() {
-                times.insert(TopicPartition::new(name.as_str(), *partition), time_ms);
-            }
-        }
+/// Rejects the promotion, because only the operator knows whether a revocation serves the cutover or is meant to last.
+fn require_choice(round: &mut Round<'_>, acl: &Acl) {
+    let remedy = if acl.operation == Operation::WRITE {
+        format!("pass --undo-revocations '{}'", acl.principal)
+    } else {
+        "revoke only Write at the source".to_owned()
+    };
+    let message = format!(
+        "{}; if that only serves the cutover, {remedy}, and otherwise pass --keep-revocations",
+        describe(acl)
+    );
+    round
+        .outcome
+        .problems
+        .push(SyncFindingKind::Permission.finding(message));
+}
+
+fn describe(revocation: &Acl) -> String {
+    if revocation.permission_type == PermissionType::ALLOW {
+        format!("the source has deleted {revocation}")
+    } else {
+        format!("the source has {revocation}")
     }
-    let later = Box::pin(source.list_available_offsets(&times, IsolationLevel::ReadUncommitted)).await;
-    let later = later.map_err(|error| source_error("list the offsets", "Describe on the topics", &error))?;
-    Ok(times
-        .keys()
-        .all(|partition| matches!(later.get(partition), Some(Ok(first)) if first.offset < 0)))
 }
 
 /// Compares the ACLs of a mirror that does not copy them.
@@ -151,7 +159,7 @@ async fn compare_unsynced(
             for acl in plan.created_allows.iter().chain(&plan.created_denies) {
                 if restricts_writes(acl) {
                     let message = format!("only the source has {acl}; create it here unless it serves the cutover");
-                    round.outcome.notes.push(SyncFindingKind::Permission.finding(message));
+                    add_note(round, message);
                 } else {
                     add_difference(
                         round,
@@ -203,4 +211,8 @@ fn report_local_denials(round: &mut Round<'_>, scope: &AclScope<'_>, source: &BT
 
 fn add_difference(round: &mut Round<'_>, message: String) {
     round.add_difference(Check::Access, SyncFindingKind::Permission.finding(message));
+}
+
+fn add_note(round: &mut Round<'_>, message: String) {
+    round.outcome.notes.push(SyncFindingKind::Permission.finding(message));
 }

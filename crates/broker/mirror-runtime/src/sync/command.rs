@@ -6,7 +6,7 @@ use std::time::Duration;
 use klamm_client::{Client, ClientError, Target, fetch_partition, fetch_request, fetch_topic};
 use klamm_io::Backoff;
 use klamm_mirror::Mirror;
-use klamm_mirror::sync::{SyncFindingKind, SyncOutcome};
+use klamm_mirror::sync::{RevocationChoice, SyncFindingKind, SyncOutcome};
 use klamm_types::{ErrorCode, Uuid};
 
 use super::offsets::{self, OffsetSync};
@@ -31,14 +31,14 @@ pub enum PromotionStep {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Operation {
+enum Operation<'a> {
     Check,
     CheckAccess,
     CreateTopics,
     AddPartitions,
     Promote {
         step: PromotionStep,
-        keeps_revocations: bool,
+        revocations: &'a RevocationChoice,
     },
     RefreshOffsets,
     AdoptGroups,
@@ -72,16 +72,9 @@ impl<'a> MirrorSync<'a> {
         &self,
         topics: &[String],
         step: PromotionStep,
-        keeps_revocations: bool,
+        revocations: &RevocationChoice,
     ) -> SyncOutcome {
-        self.run(
-            Operation::Promote {
-                step,
-                keeps_revocations,
-            },
-            topics,
-        )
-        .await
+        self.run(Operation::Promote { step, revocations }, topics).await
     }
 
     /// Syncs the group offsets of `topics` in one round, without waiting for their consumers to stop.
@@ -95,7 +88,7 @@ impl<'a> MirrorSync<'a> {
     }
 
     /// Repeats an operation until a round finds nothing to change and has no transient failure.
-    async fn run(&self, operation: Operation, topics: &[String]) -> SyncOutcome {
+    async fn run(&self, operation: Operation<'_>, topics: &[String]) -> SyncOutcome {
         let topics: BTreeSet<String> = topics.iter().cloned().collect();
         let cluster = self.store.cluster();
         let mut history = HistoryReader::default();
@@ -127,7 +120,7 @@ impl<'a> MirrorSync<'a> {
 
     async fn run_round(
         &self,
-        operation: Operation,
+        operation: Operation<'_>,
         round: &mut Round<'_>,
         topics: &BTreeSet<String>,
         history: &mut HistoryReader,
@@ -143,10 +136,9 @@ impl<'a> MirrorSync<'a> {
                 Ok(())
             }
             Operation::AddPartitions => Box::pin(topics::add_partitions(round)).await,
-            Operation::Promote {
-                step,
-                keeps_revocations,
-            } => Box::pin(sync_once(round, self.source, topics, history, step, keeps_revocations)).await,
+            Operation::Promote { step, revocations } => {
+                Box::pin(sync_once(round, self.source, topics, history, step, revocations)).await
+            }
             Operation::RefreshOffsets => Box::pin(OffsetSync::default().sync(round, Some(self.source), history)).await,
             Operation::AdoptGroups => Box::pin(offsets::adopt(round, topics, history)).await,
         }
@@ -159,7 +151,7 @@ async fn sync_once(
     topics: &BTreeSet<String>,
     history: &mut HistoryReader,
     step: PromotionStep,
-    keeps_revocations: bool,
+    revocations: &RevocationChoice,
 ) -> SyncResult {
     round.is_dry_run = step == PromotionStep::DryRun;
     let followed = round.followed_topics();
@@ -179,7 +171,7 @@ async fn sync_once(
         return Ok(());
     }
     Box::pin(schemas::check_promotion(round, source, history)).await?;
-    let result = Box::pin(access::sync(round, source, history, step, keeps_revocations)).await;
+    let result = Box::pin(access::sync(round, source, history, step, revocations)).await;
     round.report(result);
     Box::pin(configs::sync(round, source, &Vec::from_iter(followed))).await
 }

@@ -112,6 +112,7 @@ impl OffsetSync {
         let is_command = matches!(round.role, Role::Command(_));
         if is_command {
             positions::report_active(round, source, &groups).await;
+            positions::record_memberless(round, &groups);
             for (partition, committed) in groups.offsets.values().flatten() {
                 let lowest = round
                     .outcome

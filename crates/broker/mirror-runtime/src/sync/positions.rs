@@ -126,6 +126,28 @@ pub(super) async fn report_active(round: &mut Round<'_>, source: &Client, groups
     }
 }
 
+/// Saves the offsets of the source's groups without members, so that a later sync can detect new commits. Names the simple
+/// groups, because a consumer that commits rarely shows no sign of running.
+pub(super) fn record_memberless(round: &mut Round<'_>, groups: &SourceGroups) {
+    for (group, offsets) in &groups.offsets {
+        if group.is_share || groups.active.contains(group) {
+            continue;
+        }
+        let mut offsets = offsets.clone();
+        offsets.retain(|partition, _| round.follows(&partition.topic));
+        if groups.simple.contains(group) && !offsets.is_empty() {
+            let id = &group.id;
+            let message =
+                format!("group {id} commits without membership, so check yourself that its consumers have stopped");
+            round
+                .outcome
+                .notes
+                .push(SyncFindingKind::Offsets.finding(message).with_group(id));
+        }
+        round.outcome.memberless_offsets.insert(group.clone(), offsets);
+    }
+}
+
 /// Returns the topics that a group's members read, or `None` if they are unknown, as during a rebalance.
 async fn read_assigned_topics(admin: &Admin, group: &GroupKey) -> Option<BTreeSet<String>> {
     if group.is_share {

@@ -187,7 +187,8 @@ impl Service {
             metrics.rounds.add(1);
             metrics.problems.set(outcome.problems.len() as i64);
             metrics.history_bytes.set(state.history.history().size_bytes() as i64);
-            self.publish(mirror, &outcome, started_at_ms);
+            // The status lists a new topic only after a further round.
+            self.publish(mirror, &outcome, (!state.has_added_topics).then_some(started_at_ms));
             let finished_at = cluster.now();
             while !state.has_added_topics && cluster.now().since(finished_at) < self.interval() {
                 time::sleep(POLL_INTERVAL.min(self.interval())).await;
@@ -195,13 +196,11 @@ impl Service {
         }
     }
 
-    fn publish(&self, mirror: &Mirror, outcome: &SyncOutcome, started_at_ms: i64) {
+    fn publish(&self, mirror: &Mirror, outcome: &SyncOutcome, started_at_ms: Option<i64>) {
         let mut reports = self.parts.reports.0.lock();
-        let synced_at_ms = if outcome.is_incomplete() || mirror.definition.is_paused {
-            reports.get(&mirror.id).and_then(|report| report.synced_at_ms)
-        } else {
-            Some(started_at_ms)
-        };
+        let synced_at_ms = started_at_ms
+            .filter(|_| !outcome.is_incomplete() && !mirror.definition.is_paused)
+            .or_else(|| reports.get(&mirror.id)?.synced_at_ms);
         reports.insert(mirror.id, outcome.to_report(mirror.id, synced_at_ms));
     }
 

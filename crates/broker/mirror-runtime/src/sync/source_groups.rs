@@ -21,6 +21,8 @@ pub(super) struct SourceGroups {
     pub(super) offsets: BTreeMap<GroupKey, GroupOffsets>,
     /// The groups that may have members.
     pub(super) active: BTreeSet<GroupKey>,
+    /// The groups that have never had members, because their consumers assign partitions themselves.
+    pub(super) simple: BTreeSet<GroupKey>,
 }
 
 /// Reads the groups that match the mirror's patterns. The `expected` groups are queried even if no broker lists them.
@@ -34,7 +36,7 @@ pub(super) async fn read(
     if filter.include.iter().all(String::is_empty) || filter.exclude.iter().any(|pattern| pattern == ".*") {
         return Ok(groups);
     }
-    let mut by_coordinator = list(round, source, &mut groups.active).await?;
+    let mut by_coordinator = list(round, source, &mut groups).await?;
     for group in by_coordinator.values().flatten() {
         expected.remove(group);
     }
@@ -92,7 +94,7 @@ async fn check_first_commits(
             let Some(offsets) = groups.offsets.get(group) else {
                 continue;
             };
-            let topics = list_uncommitted(round, &followed, offsets);
+            let topics = list_uncommitted(round, &followed, offsets, groups.simple.contains(group));
             if !topics.is_empty()
                 && let Err(error) = check_stable(source, *coordinator, &group.id, topics).await
             {
@@ -104,14 +106,20 @@ async fn check_first_commits(
     }
 }
 
-/// Lists the partitions without an offset in the topics that a group reads, or in all `followed` ones if it has no offset.
+/// Lists the partitions without an offset in the topics that a group reads. Those are all `followed` ones if it has no offset,
+/// or if it `is_simple`, because then no member shows a new topic.
 fn list_uncommitted(
     round: &Round<'_>,
     followed: &BTreeSet<String>,
     offsets: &GroupOffsets,
+    is_simple: bool,
 ) -> Vec<OffsetFetchRequestTopics> {
     let committed: BTreeSet<String> = offsets.keys().map(|partition| partition.topic.to_string()).collect();
-    let candidates = if committed.is_empty() { followed } else { &committed };
+    let candidates = if is_simple || committed.is_empty() {
+        followed
+    } else {
+        &committed
+    };
     let mut topics = Vec::new();
     for name in candidates.intersection(followed) {
         let Some(topic) = round.source.topics.get(name) else {
@@ -134,7 +142,7 @@ fn list_uncommitted(
 async fn list(
     round: &mut Round<'_>,
     source: &Client,
-    active: &mut BTreeSet<GroupKey>,
+    groups: &mut SourceGroups,
 ) -> SyncResult<BTreeMap<i32, Vec<GroupKey>>> {
     let matcher = round.mirror.definition.groups.compile().map_err(invalid)?;
     let offsets_topic = round.source.topics.get("__consumer_offsets");
@@ -165,7 +173,10 @@ async fn list(
                 .matches(&group.group_id)
                 .map_err(|message| invalid(message).with_group(&group.group_id));
             if round.report(is_match) == Some(true) {
-                active.extend(may_have_members(&group).then(|| key_of(&group)));
+                groups.active.extend(may_have_members(&group).then(|| key_of(&group)));
+                groups
+                    .simple
+                    .extend(group.protocol_type.is_empty().then(|| key_of(&group)));
                 by_coordinator.entry(broker).or_default().push(key_of(&group));
             }
         }

@@ -122,5 +122,8 @@ pub const RECOPY_REMEDY: &str =
     "save the records that only this cluster has, delete the topic, and run resume with --topics to copy it again";
 pub(super) const NO_HISTORY: &str =
     "the leader has no history of the partition; resume the mirror if it is paused, and repeat the command";
+pub(super) const UNKNOWN_HOLES: &str = "the mirror cannot rule out that the source once compacted this topic, because \
+                                        offsets were missing or the history in __klamm_mirror was lost; only in that \
+                                        case can the copy show deleted keys or aborted records";
 pub(super) const HOLES: &str = "the source may have compacted tombstones or transaction markers before they were copied, so \
                                 the copy may show deleted keys or aborted records";

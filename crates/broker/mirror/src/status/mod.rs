@@ -14,7 +14,6 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use self::finding::HOLES;
 use self::partition::ReportIndex;
 use crate::{BrokerReport, Cutover, Mirror, SyncProblem, TopicEntry, TopicState};
 
@@ -179,13 +178,9 @@ impl TopicStatus {
     }
 
     fn describe_holes(&self) -> Option<Finding> {
-        self.partitions.iter().any(PartitionStatus::has_holes).then(|| {
-            Finding::new(
-                FindingKind::NotCompared,
-                format!("{HOLES}; verify and promote check this"),
-            )
-            .for_topic(&self.entry.name)
-        })
+        let holes = self.partitions.iter().find_map(PartitionStatus::describe_holes)?;
+        let message = format!("{holes}; verify and promote check this");
+        Some(Finding::new(FindingKind::NotCompared, message).for_topic(&self.entry.name))
     }
 
     fn problems(&self) -> Vec<Finding> {

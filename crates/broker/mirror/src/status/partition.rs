@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use klamm_types::Uuid;
 
-use super::finding::{HOLES, NO_HISTORY, RECOPY_REMEDY, describe_gap};
+use super::finding::{HOLES, NO_HISTORY, RECOPY_REMEDY, UNKNOWN_HOLES, describe_gap};
 use super::{Finding, FindingKind, Lag, Reports, age_ms};
 use crate::{BrokerReport, PartitionReport, PartitionState, TopicEntry, TopicReport};
 
@@ -146,6 +146,16 @@ impl PartitionStatus {
         self.report.as_ref().is_ok_and(|report| report.has_holes)
     }
 
+    /// Explains the possible holes, if the leader reports any.
+    pub(super) fn describe_holes(&self) -> Option<&'static str> {
+        let report = self.report.as_ref().ok().filter(|report| report.has_holes)?;
+        Some(if report.is_compacted == Some(false) {
+            UNKNOWN_HOLES
+        } else {
+            HOLES
+        })
+    }
+
     /// Returns the known and possible losses of a failover.
     pub fn possible_losses(&self) -> Vec<Finding> {
         let Ok(report) = &self.report else {
@@ -168,7 +178,10 @@ impl PartitionStatus {
                 .chain(&report.acknowledged_gaps)
                 .map(|gap| Finding::new(FindingKind::Gap, describe_gap(gap))),
         );
-        losses.extend(report.has_holes.then(|| Finding::new(FindingKind::NotCompared, HOLES)));
+        losses.extend(
+            self.describe_holes()
+                .map(|holes| Finding::new(FindingKind::NotCompared, holes)),
+        );
         let missing = format!("the records from offset {} on may be missing", report.high_watermark);
         match report.lag_records() {
             Some(0) if !matches!(report.state, PartitionState::Paused | PartitionState::Failed) => {}

@@ -62,9 +62,11 @@ impl AclScope<'_> {
             if !restricts_allow && !self.selects(acl)? {
                 continue;
             }
+            // A denial that restricts only new grants is part of the source's policy, and must arrive with them.
+            let is_overridden = |grant: &Acl| overrides_grant(acl, grant);
             let locks_out = acl.operation == Operation::WRITE
                 && applies_to_writers(acl, &self.moved_topics)
-                && created.iter().any(|grant| overrides_grant(acl, grant));
+                && (created.iter().any(is_overridden) || !plan.created_allows.iter().any(is_overridden));
             if locks_out {
                 plan.withheld.push(acl.clone());
             } else {

@@ -17,5 +17,7 @@ pub use configs::{BARRIER, ConfigPlan, Retention, TopicConfigs, barrier_change, 
 pub use offsets::{GroupKey, GroupOffset, GroupOffsets, OffsetLedger, OffsetOwner};
 pub use outcome::{SyncFinding, SyncFindingKind, SyncOutcome};
 pub use protection::ProtectionPlan;
-pub use revocations::{Revocations, applies_to_writers, lacks_writer, restricts_writes};
+pub use revocations::{
+    RevocationChoice, Revocations, applies_to_writers, has_write_grant, lacks_writer, restricts_writes,
+};
 pub use topics::{MARKER_KEY, creation_configs, creation_marker, is_created_by, is_internal_topic, replication_factor};

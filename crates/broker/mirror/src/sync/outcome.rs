@@ -1,10 +1,10 @@
 //! The problems and notes of a metadata sync.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_types::TopicPartition;
 
-use super::Retention;
+use super::{GroupKey, GroupOffsets, Retention};
 use crate::status::Check;
 use crate::{MirrorId, SyncProblem, SyncReport};
 
@@ -20,6 +20,8 @@ pub struct SyncOutcome {
     pub retentions: BTreeMap<String, Retention>,
     /// The lowest offset that a group of the source has committed in each partition.
     pub lowest_offsets: BTreeMap<TopicPartition, i64>,
+    /// The source's offsets in the synced topics, for the groups without members.
+    pub memberless_offsets: BTreeMap<GroupKey, GroupOffsets>,
 }
 
 /// A message, with the topic and the group that it names.
@@ -49,6 +51,27 @@ impl SyncOutcome {
         self.problems.extend(other.problems);
         self.notes.extend(other.notes);
         self.differences.extend(other.differences);
+    }
+
+    /// Adds a difference for each group without members whose offsets at the source have changed since an `earlier` sync. Its
+    /// consumers assign their partitions themselves, so only their commits show that they are running.
+    pub fn report_new_commits(&mut self, earlier: &Self) {
+        for (group, offsets) in &self.memberless_offsets {
+            let Some(before) = earlier.memberless_offsets.get(group) else {
+                continue;
+            };
+            let changed = offsets
+                .iter()
+                .filter(|(partition, now)| before.get(*partition).is_none_or(|before| before.offset != now.offset));
+            let id = &group.id;
+            let message =
+                format!("group {id} still commits at the source, and later commits are not copied; stop its consumers");
+            let finding = SyncFindingKind::Offsets.finding(message).with_group(id);
+            for topic in BTreeSet::from_iter(changed.map(|(partition, _)| partition.topic.as_str())) {
+                self.differences
+                    .push((Check::GroupOffsets, finding.clone().with_topic(topic)));
+            }
+        }
     }
 
     pub fn has_problem(&self, kind: SyncFindingKind) -> bool {

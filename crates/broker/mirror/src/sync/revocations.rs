@@ -1,9 +1,9 @@
-//! Tracks the ACL changes with which an operator keeps producers from writing to the source during a cutover.
+//! Finds the ACL changes of the source that keep producers from writing to this cluster.
 //!
-//! The sync cannot distinguish them from permanent revocations, so it copies them and records their time. A promotion undoes
-//! the recent ones in this cluster, unless the source has continued to receive records.
+//! The sync cannot distinguish the revocations for a cutover from permanent ones, so it copies all of them. The operator
+//! names those that a promotion undoes in this cluster. A deleted grant leaves no trace in the ACLs, so the sync records it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use klamm_authorizer::{Acl, Operation, ResourceType};
 
@@ -12,65 +12,56 @@ use crate::{History, MirrorId, Record, SyncedKind};
 
 pub struct Revocations {
     mirror: MirrorId,
-    /// The deleted grants and the added denials, with the times at which the sync copied them.
-    times_ms: BTreeMap<Acl, i64>,
+    deleted_grants: BTreeSet<Acl>,
+}
+
+/// The operator's decision on the revocations that affect the producers of a promotion's topics.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RevocationChoice {
+    /// The principals whose revocations are undone.
+    pub undone_principals: BTreeSet<String>,
+    /// Whether the other revocations stay in effect. Otherwise, they prevent the promotion.
+    pub keeps_others: bool,
 }
 
 impl Revocations {
     pub fn load(history: &History, mirror: MirrorId) -> Result<Self, String> {
-        let mut times_ms = BTreeMap::new();
-        for name in history.synced_names(mirror, SyncedKind::Revocation) {
-            times_ms.insert(
-                decode_acl(name)?,
-                history.synced(mirror, SyncedKind::Revocation, name)?.unwrap_or(0),
-            );
-        }
-        Ok(Self { mirror, times_ms })
+        let names = history.synced_names(mirror, SyncedKind::Revocation);
+        let mut deleted_grants = names.map(decode_acl).collect::<Result<BTreeSet<_>, _>>()?;
+        // Release 0.4.0 also recorded denials.
+        deleted_grants.retain(is_allow);
+        Ok(Self { mirror, deleted_grants })
     }
 
-    /// Adds the revocations of `plan`, and returns the records to store before it is executed. A denial that arrives with or
-    /// before the grant that it restricts is part of the source's policy, and no revocation.
-    pub fn add(&mut self, plan: &AclPlan, created: &BTreeSet<Acl>, now_ms: i64) -> Vec<Record> {
-        let is_revocation = |deny: &&Acl| {
-            created
-                .iter()
-                .chain(self.times_ms.keys())
-                .any(|grant| overrides_grant(deny, grant))
-        };
-        let denied = plan.created_denies.iter().filter(is_revocation);
-        let revoked: Vec<&Acl> = plan
-            .deleted_allows
-            .iter()
-            .filter(|acl| covers_writes(acl))
-            .chain(denied)
-            .collect();
-        self.times_ms.extend(revoked.iter().map(|&acl| (acl.clone(), now_ms)));
+    /// Adds the grants that `plan` deletes, and returns the records to store before it is executed.
+    pub fn add(&mut self, plan: &AclPlan, now_ms: i64) -> Vec<Record> {
+        let revoked = plan.deleted_allows.iter().filter(|acl| covers_writes(acl));
+        self.deleted_grants.extend(revoked.clone().cloned());
         revoked
-            .into_iter()
             .map(|acl| Record::synced(self.mirror, SyncedKind::Revocation, &encode_acl(acl), &now_ms))
             .collect()
     }
 
-    /// Returns the recent revocations that affect the producers of `topics` in a cluster with the ACLs `local`.
-    pub fn find_recent(&self, topics: &BTreeSet<&str>, local: &BTreeSet<Acl>, now_ms: i64) -> Vec<Acl> {
-        let recent = self
-            .times_ms
-            .iter()
-            .filter(|(_, time_ms)| now_ms.saturating_sub(**time_ms) <= AGE_MS_MAX);
-        recent
-            .map(|(acl, _)| acl)
-            .filter(|acl| is_allow(acl) != local.contains(acl) && applies_to_writers(acl, topics))
+    /// Returns the deleted grants and the copied denials that affect the producers of `topics` in this cluster.
+    pub fn find(&self, topics: &BTreeSet<&str>, source: &BTreeSet<Acl>, local: &BTreeSet<Acl>) -> Vec<Acl> {
+        let denials = local.intersection(source).filter(|acl| !is_allow(acl));
+        let revoked = self.deleted_grants.difference(local).chain(denials);
+        revoked
+            .filter(|acl| covers_writes(acl) && applies_to_writers(acl, topics))
             .cloned()
             .collect()
     }
+}
 
-    /// Returns the timestamp from which a record shows that a revocation was not part of the cutover, because the producers
-    /// stop before that one.
-    pub fn last_write_limit_ms(&self, acl: &Acl) -> i64 {
-        self.times_ms
-            .get(acl)
-            .map_or(0, |time_ms| time_ms.saturating_add(CLOCK_SKEW_MS_MAX))
-    }
+/// Returns whether an ACL allows `principal` to write to one of `topics`. It ignores denials.
+pub fn has_write_grant(principal: &str, topics: &BTreeSet<&str>, acls: &BTreeSet<Acl>) -> bool {
+    acls.iter().any(|acl| {
+        is_allow(acl)
+            && covers_writes(acl)
+            && acl.resource_type == ResourceType::TOPIC
+            && applies_to_writers(acl, topics)
+            && [principal, "User:*"].contains(&acl.principal.as_str())
+    })
 }
 
 /// Returns whether `topic` has ACLs, and they let only super users write to it.
@@ -121,39 +112,30 @@ fn covers_name(acl: &Acl, name: &str) -> bool {
     prefix_of(acl).map_or(acl.resource_name == name, |prefix| name.starts_with(prefix))
 }
 
-/// The age up to which a revocation counts as part of the cutover.
-const AGE_MS_MAX: i64 = 86_400_000;
-const CLOCK_SKEW_MS_MAX: i64 = 300_000;
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn only_a_recent_revocation_of_a_copied_grant_is_undone() {
+    fn deleted_grants_and_copied_denials_are_revocations() {
         let [grant, deny] =
             [3, 2].map(|permission| decode_acl(&format!(r#"[[2,3,4,{permission}],"orders","User:a","*"]"#)).unwrap());
         let plan = AclPlan {
-            created_denies: vec![deny.clone()],
+            deleted_allows: vec![grant.clone()],
             ..AclPlan::default()
         };
-        for (created, topic, now_ms, count) in [
-            (Some(&grant), "orders", AGE_MS_MAX, 1),
-            (Some(&grant), "orders", AGE_MS_MAX + 1, 0),
-            (Some(&grant), "other", 0, 0),
-            (None, "orders", 0, 0),
-        ] {
-            let mut history = History::default();
-            let load = |history: &History| Revocations::load(history, MirrorId(1)).unwrap();
-            for record in load(&history).add(&plan, &BTreeSet::from_iter(created.cloned()), 0) {
-                history.apply(record);
-            }
-            assert_eq!(
-                load(&history)
-                    .find_recent(&[topic].into(), &[deny.clone()].into(), now_ms)
-                    .len(),
-                count
-            );
+        let mut history = History::default();
+        let load = |history: &History| Revocations::load(history, MirrorId(1)).unwrap();
+        for record in load(&history).add(&plan, 0) {
+            history.apply(record);
         }
+        let check = |topic: &str, source: &[&Acl], local: &[&Acl], expected: &[&Acl]| {
+            let [source, local] = [source, local].map(|acls| acls.iter().copied().cloned().collect());
+            let found = load(&history).find(&[topic].into(), &source, &local);
+            assert_eq!(Vec::from_iter(&found), expected);
+        };
+        check("orders", &[&deny], &[&deny], &[&grant, &deny]);
+        check("other", &[&deny], &[&deny], &[]);
+        check("orders", &[], &[&grant, &deny], &[]);
     }
 }
