@@ -33,9 +33,6 @@ pub struct StrayData {
 }
 
 impl StorageReport {
-    /// The start of the note about a gap in a log, which is either a loss or the result of an earlier compaction.
-    pub const GAP_NOTE: &str = "has no segment with";
-
     /// Builds a request for the report and the log directories. It selects no partition, so the response stays small.
     pub fn request() -> DescribeLogDirsRequest {
         requests::tagged_query(STORAGE_REPORT_TAG, Bytes::new())

@@ -174,17 +174,11 @@ fn a_removed_segment_is_reported() {
         let counts = [1, 2, 3].map(|broker| cluster.metric(broker, "klamm_log_replicas_with_missing_segments"));
         assert_eq!(counts, [0, 1, 1]);
         let status = output(&cluster, "status", "").await;
-        // Only broker 2 has seen the file, so it knows that compaction is not the cause.
-        let (notes, problems) = status.split_once("The cluster is not healthy:").expect(&status);
-        notes.assert_contains("Broker 3 has no segment with the offsets 6 to 11 of t-0");
+        let (_, problems) = status.split_once("The cluster is not healthy:").expect(&status);
+        problems.assert_contains("Broker 3 has no segment with the offsets 6 to 11 of t-0");
         problems.assert_contains("Broker 2 has lost the segment file with the offsets 6 to 11 of t-0");
         let stop = output(&cluster, "status", "--safe-to-stop 1").await;
         stop.assert_contains("Node 1 is not safe to stop");
-        cluster.stop(2).await;
-        cluster.start_node(2).await.unwrap();
-        sleep_seconds(8).await;
-        let status = output(&cluster, "status", "").await;
-        status.assert_contains("but a log has a gap that may be a loss");
     });
 }
 

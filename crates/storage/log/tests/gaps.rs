@@ -7,7 +7,9 @@ use klamm_builders::batches;
 use klamm_io::sim::{SimClock, SimDisk};
 use klamm_io::{Disk, OpenMode};
 use klamm_log::TruncationReason::LeaderEnd;
-use klamm_log::{LogConfig, LogEnd, LogError, OpenState, PartitionLog, RecoveryEvent, Result};
+use klamm_log::{
+    LogConfig, LogEnd, LogError, LogSnapshot, MissingOffsets, OpenState, PartitionLog, RecoveryEvent, Result,
+};
 use klamm_records::{BatchBuilder, Batches};
 use klamm_types::{LeaderEpoch, Offset, Timestamp};
 
@@ -69,6 +71,19 @@ fn recovery_never_truncates_at_a_gap() {
             (Offset(21), 3, expected.map(Offset)),
             "recovery point {recovery_point}"
         );
+    }
+}
+
+#[test]
+fn only_a_gap_after_a_sparse_segment_is_attributed_to_compaction() {
+    for (second_offset, is_compacted) in [(1, false), (3, true)] {
+        let disk = disk_with(&[(0, 0), (second_offset, 0), (9, 0)]);
+        let env = env(&disk, &SimClock::manual(NOW));
+        let log = PartitionLog::open(env, Path::new(DIR), Arc::default(), unclean(10)).unwrap();
+        let log = LogSnapshot::of(&log);
+        let missing = MissingOffsets::find(&log).unwrap().unwrap();
+        assert_eq!(missing.offsets, Offset(second_offset + 1)..Offset(9));
+        assert_eq!(missing.is_due_to_compaction(&log).unwrap(), is_compacted);
     }
 }
 

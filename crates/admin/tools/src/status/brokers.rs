@@ -109,12 +109,6 @@ impl BrokerStatus {
         self.corrupt_segments > Some(0) || !self.storage_problems.is_empty()
     }
 
-    /// Returns whether a log has a gap, of which the broker does not know whether compaction has left it.
-    pub(super) fn has_unexplained_gap(&self) -> bool {
-        let mut notes = self.storage_notes.iter();
-        notes.any(|note| note.starts_with(StorageReport::GAP_NOTE))
-    }
-
     /// Returns whether the broker can take over a partition. A stale broker would not notice its election.
     pub(super) fn is_live(&self) -> bool {
         self.state == BrokerState::Up && !self.is_stale()

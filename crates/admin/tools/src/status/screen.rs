@@ -43,9 +43,6 @@ pub(super) fn render(status: &ClusterStatus) -> String {
         lines.push(String::new());
     }
     let heading = match status.verdict {
-        Verdict::Yes if status.brokers.iter().any(BrokerStatus::has_unexplained_gap) => {
-            "The brokers and partitions are healthy, but a log has a gap that may be a loss."
-        }
         Verdict::Yes if status.brokers.iter().any(|broker| broker.remote_storage_unknown) => {
             "The brokers and partitions are healthy, but the health of remote storage is unknown."
         }

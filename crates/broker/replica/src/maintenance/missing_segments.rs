@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
-use klamm_client::StorageReport;
 use klamm_io::Blocking;
 use klamm_log::{LogSnapshot, MissingOffsets};
 use klamm_types::TopicPartition;
@@ -18,9 +17,10 @@ pub(crate) struct MissingSegments(Mutex<BTreeMap<TopicPartition, (Weak<Partition
 impl MissingSegments {
     /// Checks one log. The scrubber reports the segments that cannot be read.
     pub(crate) fn check(&self, blocking: Blocking, partition: &Arc<Partition>) {
-        let suspected = partition
-            .inspect(LogSnapshot::clone)
-            .and_then(|log| MissingOffsets::find(&log).ok()?);
+        let suspected = partition.inspect(LogSnapshot::clone).and_then(|log| {
+            let missing = MissingOffsets::find(&log).ok()?;
+            missing.filter(|missing| !matches!(missing.is_due_to_compaction(&log), Ok(true)))
+        });
         // Retention, compaction or a move may have replaced files during the first search.
         let confirmed = suspected
             .and_then(|_| partition.read_log(blocking, |log| MissingOffsets::find(&LogSnapshot::of(log)).ok()?)?);
@@ -40,9 +40,8 @@ impl MissingSegments {
         }
     }
 
-    /// Returns one clause for each affected replica, with whether the loss is certain, unless retention has passed its missing
-    /// offsets.
-    pub(crate) fn describe(&self) -> Vec<(String, bool)> {
+    /// Returns one clause for each affected replica, unless retention has passed its missing offsets.
+    pub(crate) fn describe(&self) -> Vec<String> {
         let mut found = self.0.lock();
         found.retain(|_, (partition, missing)| {
             let start = partition
@@ -52,7 +51,7 @@ impl MissingSegments {
         });
         found
             .iter()
-            .map(|(name, (_, missing))| (describe(name, missing), missing.is_file_lost))
+            .map(|(name, (_, missing))| describe(name, missing))
             .collect()
     }
 }
@@ -66,8 +65,5 @@ fn describe(name: &TopicPartition, missing: &MissingOffsets) -> String {
     if missing.is_file_lost {
         return format!("has lost the segment file with {offsets}. Replace this replica from one that has them");
     }
-    format!(
-        "{} {offsets}. Unless the topic was once compacted, replace this replica from one that has them",
-        StorageReport::GAP_NOTE
-    )
+    format!("has no segment with {offsets}. Replace this replica from one that has them")
 }

@@ -180,22 +180,16 @@ impl ReplicaManager {
         self.maintenance.scrubber.damaged_count()
     }
 
-    /// Describes the set-aside records and the gaps in logs, in clauses whose subject is this broker.
+    /// Describes the set-aside records, in clauses whose subject is this broker.
     pub fn storage_notes(&self) -> Vec<String> {
-        let mut notes = self.describe_missing_segments(false);
-        notes.extend(self.fetchers.set_aside.describe());
-        notes
+        self.fetchers.set_aside.describe()
     }
 
-    /// Describes the lost segment files, in clauses whose subject is this broker.
+    /// Describes the missing segments, in clauses whose subject is this broker.
     pub fn storage_problems(&self) -> Vec<String> {
-        self.describe_missing_segments(true)
-    }
-
-    fn describe_missing_segments(&self, is_certain_loss: bool) -> Vec<String> {
-        let all = self.maintenance.scrubber.missing_segments.describe().into_iter();
-        let selected = all.filter(|(_, is_certain)| *is_certain == is_certain_loss);
-        selected.map(|(text, _)| text).take(MISSING_SEGMENT_NOTES_MAX).collect()
+        let mut problems = self.maintenance.scrubber.missing_segments.describe();
+        problems.truncate(MISSING_SEGMENT_NOTES_MAX);
+        problems
     }
 
     pub fn isr(&self) -> &IsrTracker {

@@ -39,4 +39,22 @@ impl MissingOffsets {
         }
         Ok(first_gap)
     }
+
+    /// Returns whether the segment before a gap also lacks records. Only compaction causes that, which the replica may have
+    /// copied from its leader before the topic's policy changed. Reads that whole segment.
+    pub fn is_due_to_compaction(&self, log: &LogSnapshot) -> Result<bool> {
+        let mut segments = log.segments.sealed().iter().rev();
+        let previous = segments.find(|segment| segment.base_offset() <= self.offsets.start);
+        let Some(previous) = previous.filter(|_| !self.is_file_lost) else {
+            return Ok(false);
+        };
+        let mut expected = previous.base_offset();
+        let mut is_sparse = false;
+        previous.for_each_batch(&log.dir, 0..u32::MAX, |_, batch| {
+            expected = expected + i64::from(batch.records_count());
+            is_sparse = batch.next_offset() != expected;
+            Ok(!is_sparse)
+        })?;
+        Ok(is_sparse)
+    }
 }
