@@ -116,7 +116,9 @@ fn a_topic_that_is_recreated_during_a_pause_is_reported() {
 fn tombstones_that_expire_during_a_pause_are_reported() {
     run([1, 1], async |sites, [_, destination]| {
         let mut migration = start_mirror(sites, Topic::Expiring, "").await?;
+        migration.mirrored.source.write_key("deleted", false).await?;
         pause(&mut migration).await?;
+        migration.mirrored.source.write_key("deleted", true).await?;
         migration
             .at_source
             .run_during(time::sleep(Duration::from_secs(10)))

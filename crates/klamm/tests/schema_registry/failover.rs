@@ -58,7 +58,6 @@ fn the_reads_of_a_deserializer_need_no_quorum() {
         "/contexts/:.:/schemas/ids/2?subject=copy-value",
         "/subjects/common/versions/1?deleted=true",
         "/subjects/common/versions/latest",
-        "/schemas/ids/2?subject=copy-value",
     ] {
         assert_eq!(api.get(path).0, 200, "{path}");
     }

@@ -191,14 +191,13 @@ impl Service {
     }
 
     /// Serves the other reads of a deserializer from an outdated state. They first wait for the barrier, so that a leader
-    /// change does not hide an acknowledged write. With several contexts, an inferred one could select the wrong schema.
+    /// change does not hide an acknowledged write. An inferred context could select the wrong schema.
     async fn read_after_timeout(&self, call: &Arc<Call>) -> Option<Response> {
         if !call.request.accepts_stale_state_after_timeout() || self.store.read(|replay| replay.tail.load_count == 0) {
             return None;
         }
         let decision = self.store.decide(call).await;
-        let is_ambiguous = decision.is_context_inferred && self.store.read(|replay| replay.state.has_other_contexts());
-        if decision.response.status != 200 || is_ambiguous {
+        if decision.response.status != 200 || decision.is_context_inferred {
             return None;
         }
         self.store.metrics.unproven_reads.add(1);

@@ -285,13 +285,6 @@ impl RegistryState {
         lineage(subject).any(|scope| scope != GLOBAL_SCOPE && self.configs.contains_key(&*scope))
     }
 
-    /// Returns whether a context other than the default one has ever had an ID.
-    pub fn has_other_contexts(&self) -> bool {
-        self.ids
-            .contexts()
-            .any(|context| context != crate::subject::DEFAULT_CONTEXT)
-    }
-
     pub(crate) fn effective_mode(&self, scope: &str) -> Mode {
         lineage(scope)
             .find_map(|scope| self.modes.get(&*scope).copied())
