@@ -166,8 +166,13 @@ impl PartitionSummary {
             self.under_min_isr.add(topic, partition);
         }
         let has_candidate = || partition.replicas.iter().any(|id| context.is_online(partition, *id));
-        if partition.leader.is_none() && self.leaderless.len() < LEADERLESS_MAX && has_candidate() {
+        if partition.leader.is_none() && has_candidate() {
             self.leaderless.insert(TopicPartition::new(topic, partition.index));
+            if self.leaderless.len() > LEADERLESS_MAX {
+                let least_relevant = self.leaderless.iter().max_by_key(|name| is_internal(&name.topic));
+                let least_relevant = least_relevant.cloned();
+                self.leaderless.retain(|name| Some(name) != least_relevant.as_ref());
+            }
         }
         if is_degraded {
             self.under_replicated.add(topic, partition);
@@ -202,6 +207,12 @@ impl PartitionSummary {
 impl PartitionGroup {
     fn add(&mut self, topic: &str, partition: &PartitionState) {
         self.count += 1;
+        if self.examples.len() == EXAMPLES_MAX
+            && !is_internal(topic)
+            && let Some(index) = self.examples.iter().rposition(|name| is_internal(name))
+        {
+            self.examples.remove(index);
+        }
         if self.examples.len() < EXAMPLES_MAX {
             self.examples.push(format!("{topic}-{}", partition.index));
         }
@@ -249,12 +260,42 @@ impl PartitionContext {
     }
 }
 
+/// Internal topics sort first and have many partitions, so they would hide the users' topics in a short list.
+fn is_internal(topic: &str) -> bool {
+    topic.starts_with("__")
+}
+
 const EXAMPLES_MAX: usize = 3;
 const LEADERLESS_MAX: usize = 10;
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn internal_topics_do_not_hide_the_others() {
+        let context = PartitionContext {
+            live_brokers: [1].into(),
+            ..PartitionContext::default()
+        };
+        let mut summary = PartitionSummary::default();
+        for (topic, index) in (0..50)
+            .map(|index| ("__consumer_offsets", index))
+            .chain([("orders", 0)])
+        {
+            let partition = PartitionState {
+                index,
+                leader: None,
+                replicas: vec![1],
+                isr: Vec::new(),
+                offline_replicas: Vec::new(),
+            };
+            summary.add(topic, &partition, 1, &context);
+        }
+        assert_eq!(summary.offline.examples[2], "orders-0");
+        assert_eq!(summary.leaderless.len(), LEADERLESS_MAX);
+        assert!(summary.leaderless.contains(&TopicPartition::new("orders", 0)));
+    }
 
     /// Evaluates one partition for a stop of broker 1. Brokers 1 to 3 respond, broker 6 is impaired, and
     /// a reassignment adds broker 5. Broker 7 responds, but its replica is offline.
