@@ -145,6 +145,18 @@ fn an_edited_value_is_encoded_with_its_subject() {
         console.run("consume t -e --value-format hex"),
         "00000000012a\n00000000012a\n00000000012c\n"
     );
+
+    console.produce([record("plain", 0, now(), "", "23")]);
+    let resend = |form| console.post("/topics/plain/messages/0/0/resend", "", form);
+    resend("topic=t&value=23").check(400, &["no schema of the subject t-value"]);
+    resend("topic=t&value=23&value_subject=t-value").check(303, &[]);
+    // A record with a version of the destination's subject returns from its dead-letter topic.
+    let form = |topic| format!("topic={topic}&value_subject=t-value&value=21");
+    console.post(path, "", &form("plain")).check(303, &[]);
+    let dead_letter = "/topics/plain/messages/0/1/resend";
+    let subject = console.get(dead_letter).hidden_field("value_subject");
+    let form = format!("topic=t&value_subject={subject}&value=21");
+    console.post(dead_letter, "", &form).check(303, &[]);
 }
 
 #[test]

@@ -12,7 +12,7 @@ use serde::de::IgnoredAny;
 
 use super::header_text::{self, Header};
 use super::{
-    FormResult, Page, PageResult, Visit, field, finish_form, message, parse_number, select_field, text_area,
+    FormResult, Page, PageResult, Visit, field, finish_form, message, parse_number, resend, select_field, text_area,
     text_area_with_rows, topic, topic_forms,
 };
 use crate::cluster::Cluster;
@@ -120,6 +120,13 @@ impl RecordForm {
         );
         let key = key?;
         let value = value?;
+        if let Some(original) = original.filter(|original| original.form.topic != name) {
+            for (part, bytes) in [(RecordPart::Key, &key), (RecordPart::Value, &value)] {
+                if let Some(bytes) = bytes.as_deref().filter(|_| self.keeps(part, original)) {
+                    Box::pin(resend::check_schema(cluster, visitor, name, part, bytes, &headers)).await?;
+                }
+            }
+        }
         let with_same_key =
             original.filter(|original| original.form.topic == name && self.keeps(RecordPart::Key, original));
         let record = NewRecord {

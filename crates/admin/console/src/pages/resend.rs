@@ -7,6 +7,8 @@ use std::time::Duration;
 use axum::extract::{Form, Path, Query};
 use klamm_metadata::TopicImage;
 use klamm_record_text::{Field, Format, as_text, to_hex};
+use klamm_registry_client::ErrorKind;
+use klamm_schema::Envelope;
 use serde::de::IgnoredAny;
 
 use super::header_text::{Header, format_header};
@@ -15,10 +17,11 @@ use super::produce::{self, Original, RecordForm};
 use super::{FormResult, PageResult, Visit, finish_form};
 use crate::cluster::Cluster;
 use crate::cluster::message::RecordLimits;
+use crate::cluster::schemas::query;
 use crate::decoding::{RecordPart, UndecodedPayloads};
 use crate::failure::Failure;
 use crate::render::indent_json;
-use crate::visitor::Permission;
+use crate::visitor::{Permission, Visitor};
 
 pub(crate) async fn page(
     Visit(console, visitor): Visit,
@@ -69,6 +72,39 @@ pub(crate) async fn submit(
     })
 }
 
+/// Rejects unedited bytes that the deserializers of another topic could not read. Like `klamm produce`, it accepts them if the
+/// registry cannot be queried.
+pub(super) async fn check_schema(
+    cluster: &Cluster,
+    visitor: &Visitor,
+    topic: &str,
+    part: RecordPart,
+    bytes: &[u8],
+    headers: &[Header],
+) -> Result<(), Failure> {
+    let Ok(client) = cluster.registry_client(visitor) else {
+        return Ok(());
+    };
+    let subject = part.subject(topic);
+    let header = headers.iter().rfind(|(name, _)| name == part.header_name());
+    let envelope = Envelope::parse(header.and_then(|(_, value)| value.as_deref()), bytes);
+    let fits = async {
+        client.versions(&subject).await?;
+        let Some(envelope) = envelope else { return Ok(false) };
+        match client.versions_with(envelope.id, &subject).await {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+            versions => Ok(versions?.iter().any(|version| version.subject == subject)),
+        }
+    };
+    match query(visitor, "check the destination's schema", fits).await {
+        Ok(false) => Err(Failure::invalid(format!(
+            "The {part} has no schema of the subject {subject}. To encode it, enter that subject in the form. To send the \
+             bytes unchanged, use klamm copy with --{part}-format text."
+        ))),
+        _ => Ok(()),
+    }
+}
+
 async fn read(
     cluster: &Cluster,
     topic: &TopicImage,
@@ -87,7 +123,7 @@ async fn read(
     }
     if message.headers.len() < message.headers_count || message.size_bytes() > RECORD_BYTES_MAX {
         return Err(Failure::invalid(
-            "This message is too large for a form. Pipe it from klamm consume --json into klamm produce --json.",
+            "This message is too large for a form. Use klamm copy with --partition, --offset and --max-messages.",
         ));
     }
     let mut record = message.view(&topic.name);
