@@ -32,7 +32,7 @@ fn the_selected_records_are_copied_unchanged() {
     check(&node, "consume last -e", "[2] [3]");
     node.run("topic create short -c retention.ms=60000");
     for (line, expected) in [
-        ("copy t missing", "klamm topic create missing --partitions 3"),
+        ("copy t missing", "klamm topic create missing --partitions 3 -b "),
         ("copy missing t", "Topic missing does not exist"),
         ("copy t t", "the same topic"),
         ("copy t all -X acks=0", "acks=0"),
@@ -40,6 +40,17 @@ fn the_selected_records_are_copied_unchanged() {
     ] {
         check_failure(&node, line, "", expected);
     }
+}
+
+#[test]
+fn the_invalid_record_of_a_rejected_batch_can_be_found() {
+    let node = start_node("");
+    node.run("topic create t");
+    node.run("topic create compacted -c cleanup.policy=compact");
+    let keyed = "{\"key\":\"k\",\"value\":\"v\"}\n".repeat(3);
+    send(&node, "produce t --json", &(keyed + "{\"value\":\"v\"}"));
+    check_failure(&node, "copy t compacted", "", "the cause can be a later record");
+    check_failure(&node, "copy t compacted -X batch.size=0", "", "offset 3 of t-0");
 }
 
 #[test]

@@ -149,7 +149,8 @@ impl<'a> Copier<'a> {
         if destination.partition_count == 0 {
             bail!(
                 "Topic {topic} does not exist. To create it on the destination's cluster, run: \
-                 klamm topic create {topic} --partitions {source_partition_count}"
+                 klamm topic create {topic} --partitions {source_partition_count}{}",
+                target.cluster_option()
             );
         }
         if selection.topic == args.destination && is_same_topic(&selection.topic, session, target).await? {

@@ -12,7 +12,7 @@ use klamm_io::Monotonic;
 use klamm_types::ErrorCode;
 
 use super::find_topic;
-use crate::failure::{Failure, Outcome, bail};
+use crate::failure::{Failure, Outcome, failure};
 use crate::record_source::probe_topic;
 use crate::terminal::{Terminal, printable};
 use crate::verbs::{Session, reject_internal};
@@ -80,13 +80,19 @@ impl<'a> Destination<'a> {
         Ok(())
     }
 
+    pub(super) fn describe_absence(&self) -> Failure {
+        let topic = printable(self.topic);
+        let cluster = self.session.cluster_option();
+        failure!("Topic {topic} does not exist. To create it, run: klamm topic create {topic}{cluster}")
+    }
+
     /// Looks up what [`Self::prepare`] needs for `record`. The broker creates a missing topic only now, so that invalid input
     /// creates none.
     pub(super) async fn inspect(&mut self, record: &ProducerRecord, terminal: &mut Terminal<'_>) -> Outcome {
         let topic = self.topic;
         if self.partition_count == 0 {
             let Some(count) = Box::pin(find_topic(&self.session.admin.client, topic, true)).await? else {
-                bail!("Topic {topic} does not exist. To create it, run: klamm topic create {topic}");
+                return Err(self.describe_absence());
             };
             self.partition_count = count;
             terminal.error_line(format!("Created topic {topic}."))?;

@@ -84,6 +84,10 @@ fn describe_rejection(error: &ClientError, payload_bytes: usize) -> String {
             "{reason} This record has {payload_bytes} bytes. Raise the limit, which for a topic is max.message.bytes, or \
              set compression.type."
         ),
+        Some(ErrorCode::INVALID_RECORD | ErrorCode::INVALID_TIMESTAMP) => format!(
+            "{reason} The broker rejects a whole batch, so the cause can be a later record. With batch.size=0, this \
+             message names the invalid record itself."
+        ),
         _ => reason,
     }
 }

@@ -121,7 +121,7 @@ async fn send_segment(
     let topic = printable(&args.topic);
     let partition_count = destination.partition_count;
     if partition_count == 0 {
-        bail!("Topic {topic} does not exist. To create it, run: klamm topic create {topic}");
+        return Err(destination.describe_absence());
     }
     let mut file = SegmentFile::open(path, args.undecided, terminal)?;
     let partition = args.partition.or(file.partition()).filter(|_| !args.replay.repartition);

@@ -139,7 +139,8 @@ impl<'a> SchemaMapper<'a> {
         }
         Err(format!(
             "the {part} has {id}, whose schema the destination's subject lacks; \
-             register it there with klamm schema create {subject} FILE"
+             register it there with klamm schema create {subject} FILE{}",
+            self.sessions[1].cluster_option()
         ))
     }
 

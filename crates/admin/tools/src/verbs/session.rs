@@ -7,7 +7,7 @@ use klamm_types::ErrorCode;
 
 use super::prompt;
 use crate::admin::{self, CLUSTER_ID_KEY};
-use crate::connection::{ClusterTarget, ConnectionArgs};
+use crate::connection::{ClusterTarget, ConnectionArgs, DEFAULT_SERVERS};
 use crate::failure::{Failure, Outcome, bail, failure};
 use crate::registry_locator::{Discovery, RegistryLocator};
 use crate::terminal::{Terminal, printable};
@@ -88,6 +88,15 @@ impl Session {
         let mut target = self.target.clone();
         target.properties.set(CLUSTER_ID_KEY, self.cluster_id().await?);
         Ok(terminal.error_line(format!("Cluster: {target}"))?)
+    }
+
+    /// Returns the option that selects this cluster, with a leading space, for a command that a message suggests.
+    pub(crate) fn cluster_option(&self) -> String {
+        match &self.target.profile {
+            Some(name) => format!(" --profile {}", printable(name)),
+            None if self.target.servers == DEFAULT_SERVERS => String::new(),
+            None => format!(" -b {}", printable(&self.target.servers)),
+        }
     }
 
     /// Names the cluster before a command adds something to it, if a profile has selected that cluster.
