@@ -74,7 +74,7 @@ fn a_development_node_is_tiered_verified_lost_and_restored() {
         let (_, local_starts) = run(&tool("get-offsets --time -4"));
         (local_starts.contains("t:0:100") && local_starts.contains("u:0:100")).then_some(())
     });
-    check(&remote("verify --deep"), true, "No uploaded records are missing.");
+    check(&remote("verify --deep"), true, "No records are missing.");
     assert!(!check(&tool("export"), true, "remote.storage.enable").contains("__remote_log_metadata"));
     check(
         &remote("gc --min-age-hours 0 --execute"),

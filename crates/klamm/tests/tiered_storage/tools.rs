@@ -102,7 +102,7 @@ fn verify_has_no_verdict_for_a_partition_without_a_leader() {
     sim::run(4, |simulation| async move {
         let mut cluster = Cluster::start(&simulation, 2, "").await;
         cluster.tier(&[2]).await;
-        succeeds(&cluster, "verify", "No uploaded records are missing.").await;
+        succeeds(&cluster, "verify", "No records are missing.").await;
         cluster.stop(2).await;
         fails(&cluster, "verify", "Cannot determine whether records are missing").await;
     });
@@ -143,7 +143,7 @@ fn verify_reports_no_loss_for_a_segment_that_ends_in_a_compaction_gap() {
         assert_eq!([0, 1, 2].map(has_segment), [true, false, true]);
         cluster.reassign(&[1]).await;
         sleep_seconds(2).await;
-        succeeds(&cluster, "verify", "No uploaded records are missing.").await;
+        succeeds(&cluster, "verify", "No records are missing.").await;
     });
 }
 

@@ -71,7 +71,9 @@ pub(super) async fn verify(session: &Session, options: &VerifyOptions) -> anyhow
         scope = " of this cluster's topics";
     }
     match found.verdict() {
-        Verdict::Complete => session.print(&format!("No uploaded records{scope} are missing.")),
+        Verdict::Complete => session.print(&format!(
+            "No records{scope} are missing. Records that were never uploaded are not checked."
+        )),
         Verdict::Incomplete => bail!(
             "Found {}. Consumers cannot read the listed offsets.",
             plural(found.problem_count(), "problem")

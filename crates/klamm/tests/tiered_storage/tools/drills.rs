@@ -30,7 +30,7 @@ fn a_drill_on_the_same_prefix_deletes_nothing_of_a_running_original() {
             "Found no orphaned objects.",
         )
         .await;
-        succeeds(&original, "verify --deep", "No uploaded records are missing.").await;
+        succeeds(&original, "verify --deep", "No records are missing.").await;
         assert_eq!(original.read("t").await, records);
     });
 }

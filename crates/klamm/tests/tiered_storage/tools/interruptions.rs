@@ -110,7 +110,7 @@ fn a_restore_survives_repeated_kills_and_a_concurrent_gc() {
         }
         assert!(kills > 10);
         assert_eq!(cluster.read("t").await, records);
-        succeeds(&cluster, "verify --deep", "No uploaded records are missing.").await;
+        succeeds(&cluster, "verify --deep", "No records are missing.").await;
     });
 }
 

@@ -57,7 +57,7 @@ fn both_lineages_can_be_restored_after_the_only_replica_is_lost() {
         .await;
         succeeds(&cluster, &format!("{restore} --rename old --lineage 0:2"), "Restored").await;
         assert_eq!((cluster.read("old").await, cluster.read("new").await), (old, new));
-        succeeds(&cluster, "verify", "No uploaded records are missing.").await;
+        succeeds(&cluster, "verify", "No records are missing.").await;
     });
 }
 
@@ -102,7 +102,7 @@ fn a_rollback_to_a_backup_does_not_mix_two_logs_with_the_same_epoch() {
             );
 
             succeeds(&cluster, &format!("{} --discard", gc_line(id)), "Deleted").await;
-            succeeds(&cluster, "verify --deep", "No uploaded records are missing.").await;
+            succeeds(&cluster, "verify --deep", "No records are missing.").await;
             assert!(cluster.read("t").await.starts_with(&kept));
         });
     }
@@ -124,7 +124,7 @@ fn overlapping_uploads_of_two_replicas_form_one_lineage() {
         records.extend(lost.produce("t", 40).await);
         let records = uploaded(&lost, "t", records).await;
         let id = topic_id(&lost, "t").await;
-        succeeds(&lost, "verify", "No uploaded records are missing.").await;
+        succeeds(&lost, "verify", "No records are missing.").await;
         lost.kill(2).await;
         lose(lost).await;
         let cluster = Cluster::start_named(&simulation, "second", 1, "").await;

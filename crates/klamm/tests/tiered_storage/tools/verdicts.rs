@@ -22,14 +22,14 @@ fn verify_fails_while_a_topic_of_the_bucket_is_not_restored() {
         .await;
         succeeds(&cluster, "verify --ignore-unrestored", "of this cluster's topics").await;
         succeeds(&cluster, "restore --rename r --execute", "Restored as r").await;
-        succeeds(&cluster, "verify", "No uploaded records are missing.").await;
+        succeeds(&cluster, "verify", "No records are missing.").await;
 
         // The originals also count as restored in the copy of their copy.
         let copy = topic_id(&cluster, "r").await;
         lose(cluster).await;
         let third = Cluster::start_named(&simulation, "third", 1, "").await;
         succeeds(&third, &format!("restore --topic-id {copy} --execute"), "Restored").await;
-        succeeds(&third, "verify", "No uploaded records are missing.").await;
+        succeeds(&third, "verify", "No records are missing.").await;
     });
 }
 
