@@ -55,7 +55,7 @@ pub enum SyncedKind {
     Group,
     ShareGroup,
     Acl,
-    /// A grant of write access that the sync has deleted. The value is the time of the deletion, which only release 0.4.0 uses.
+    /// A revocation of write access that the sync has copied. The value is its time, which only release 0.4.0 uses.
     Revocation,
 }
 

@@ -104,20 +104,19 @@ fn an_undone_denial_does_not_return_with_a_later_wave() {
     let destination = Site::start_destination(SECURED);
     source.create_topics(&["t-first", "t-last"]);
     let acls = |site: &Site, line: &str| site.node.run_tool(&format!("acls --add {line}"));
-    // The denial restricts only a grant that this cluster's operator has created.
-    acls(
-        &source,
-        "--deny-principal User:* --operation Write --topic t- --resource-pattern-type prefixed",
-    );
-    acls(
-        &destination,
-        "--allow-principal User:app --operation Write --topic t-first",
-    );
+    let everything = "--operation Write --topic t- --resource-pattern-type prefixed";
+    acls(&source, &format!("--allow-principal User:app {everything}"));
+    acls(&source, "--deny-principal User:* --operation Write --topic t-last");
     destination.create_mirror(&source, "main --acls");
+    wait_until(|| destination.node.run_tool("acls --list").contains("User:app"));
+    acls(&source, &format!("--deny-principal User:* {everything}"));
     destination.mirror("promote main --topics t-first --undo-revocations User:*", 0);
     acls(&source, "--allow-principal User:reader --operation Read --topic t-last");
     wait_until(|| destination.node.run_tool("acls --list").contains("User:reader"));
-    destination.node.run_tool("acls --list").assert_lacks("DENY");
+    // Only the denial that the source has always had remains, even after its principal is named.
+    let last = destination.mirror("promote main --undo-revocations User:* --keep-revocations", 0);
+    assert_finding(&last["notes"], "permission", &["t-last", "stays in effect"]);
+    assert_eq!(destination.node.run_tool("acls --list").matches("DENY").count(), 1);
 }
 
 #[test]
@@ -133,14 +132,14 @@ fn a_fence_that_precedes_the_first_sync_of_acls_is_reported() {
     }
     destination.create_mirror(&source, "main --acls");
     wait_until(|| destination.node.run_tool("acls --list").contains("User:app"));
-    let preview = destination.mirror("promote main --dry-run --timeout 120", 1);
-    assert_finding(&preview["problems"], "permission", &["denied", "--undo-revocations"]);
-    let preview = destination.mirror("promote main --topics removed --dry-run --timeout 120", 2);
-    assert_finding(
-        &preview["notes"],
-        "permission",
-        &["removed", "no ACL lets a producer write"],
-    );
+    let preview = destination.mirror("promote main --dry-run --timeout 120", 2);
+    for topic in ["removed", "denied"] {
+        assert_finding(
+            &preview["notes"],
+            "permission",
+            &[topic, "no ACL lets a producer write"],
+        );
+    }
     destination
         .node
         .run_tool("acls --add --allow-principal User:app --producer --topic removed");

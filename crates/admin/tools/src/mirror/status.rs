@@ -77,7 +77,8 @@ async fn wait(session: &Session<'_>, operators: &[Operator], lag_max: u64, termi
         // The topics are read before the sync's report, so they are complete only in the next observation.
         let has_all_topics = was_synced || mirrors.iter().all(is_sync_stopped);
         was_synced = mirrors.iter().all(|status| has_synced(status, waited));
-        let is_caught_up = is_caught_up && (has_all_topics || !has_only_gaps);
+        let awaits_sync = is_caught_up && has_only_gaps && !has_all_topics;
+        let is_caught_up = is_caught_up && !awaits_sync;
         let is_settled =
             is_caught_up && (has_only_gaps || waited >= *caught_up_since.get_or_insert(waited) + SYNC_WAIT_MAX);
         if is_settled || is_halted || is_late || has_failure {
@@ -89,7 +90,11 @@ async fn wait(session: &Session<'_>, operators: &[Operator], lag_max: u64, termi
             if is_halted {
                 bail!("The mirror cannot catch up, because a topic is paused or stopping.");
             }
-            terminal.error_line("Timed out waiting for the mirror to catch up.")?;
+            terminal.error_line(if awaits_sync {
+                "The known topics have caught up, but the next sync may find new ones. Allow a longer --timeout."
+            } else {
+                "Timed out waiting for the mirror to catch up."
+            })?;
             return Err(Failure::Exit(UNKNOWN));
         }
         if let Some(lag) = topics

@@ -6,7 +6,7 @@ use klamm_authorizer::{Acl, Operation, PermissionType, ResourceType};
 use klamm_client::Client;
 use klamm_mirror::status::Check;
 use klamm_mirror::sync::{
-    AclScope, RevocationChoice, SyncFindingKind, has_write_grant, lacks_writer, restricts_writes,
+    AclScope, RevocationChoice, SyncFindingKind, applies_to_writers, has_write_grant, lacks_writer, restricts_writes,
 };
 
 use super::acls::{self, SyncedAcls};
@@ -78,7 +78,14 @@ async fn undo_revocations(
     let mut grants = Vec::new();
     let mut denials = Vec::new();
     let mut unmatched = choice.undone_principals.clone();
-    for acl in synced.revocations.find(topics, &synced.source, &local) {
+    let revocations = synced.revocations.find(topics, &local);
+    for acl in local.intersection(&synced.source) {
+        if restricts_writes(acl) && applies_to_writers(acl, topics) && !revocations.contains(acl) {
+            let remedy = "if it only serves the cutover, remove it with klamm acls afterwards";
+            add_note(round, format!("{acl} stays in effect here; {remedy}"));
+        }
+    }
+    for acl in revocations {
         unmatched.remove(&acl.principal);
         let is_named = choice.undone_principals.contains(&acl.principal);
         if !is_named && choice.keeps_others {

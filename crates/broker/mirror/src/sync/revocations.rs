@@ -1,7 +1,8 @@
 //! Finds the ACL changes of the source that keep producers from writing to this cluster.
 //!
 //! The sync cannot distinguish the revocations for a cutover from permanent ones, so it copies all of them. The operator
-//! names those that a promotion undoes in this cluster. A deleted grant leaves no trace in the ACLs, so the sync records it.
+//! names those that a promotion undoes in this cluster. The sync records each revocation, because a deleted grant leaves no
+//! trace in the ACLs, and an added denial looks like one that the source has always had.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +13,8 @@ use crate::{History, MirrorId, Record, SyncedKind};
 
 pub struct Revocations {
     mirror: MirrorId,
-    deleted_grants: BTreeSet<Acl>,
+    /// The deleted grants and the added denials.
+    acls: BTreeSet<Acl>,
 }
 
 /// The operator's decision on the revocations that affect the producers of a promotion's topics.
@@ -27,29 +29,43 @@ pub struct RevocationChoice {
 impl Revocations {
     pub fn load(history: &History, mirror: MirrorId) -> Result<Self, String> {
         let names = history.synced_names(mirror, SyncedKind::Revocation);
-        let mut deleted_grants = names.map(decode_acl).collect::<Result<BTreeSet<_>, _>>()?;
-        // Release 0.4.0 also recorded denials.
-        deleted_grants.retain(is_allow);
-        Ok(Self { mirror, deleted_grants })
+        let acls = names.map(decode_acl).collect::<Result<_, _>>()?;
+        Ok(Self { mirror, acls })
     }
 
-    /// Adds the grants that `plan` deletes, and returns the records to store before it is executed.
-    pub fn add(&mut self, plan: &AclPlan, now_ms: i64) -> Vec<Record> {
-        let revoked = plan.deleted_allows.iter().filter(|acl| covers_writes(acl));
-        self.deleted_grants.extend(revoked.clone().cloned());
+    /// Adds the revocations of `plan`, and returns the records to store before it is executed. A denial that arrives with or
+    /// before the grant that it restricts is part of the source's policy, and no revocation.
+    pub fn add(&mut self, plan: &AclPlan, created: &BTreeSet<Acl>, now_ms: i64) -> Vec<Record> {
+        let is_revocation = |deny: &&Acl| {
+            created
+                .iter()
+                .chain(&self.acls)
+                .any(|grant| overrides_grant(deny, grant))
+        };
+        let deleted = plan.deleted_allows.iter().filter(|acl| covers_writes(acl));
+        let revoked = Vec::from_iter(deleted.chain(plan.created_denies.iter().filter(is_revocation)));
+        self.acls.extend(revoked.iter().copied().cloned());
         revoked
+            .into_iter()
             .map(|acl| Record::synced(self.mirror, SyncedKind::Revocation, &encode_acl(acl), &now_ms))
             .collect()
     }
 
-    /// Returns the deleted grants and the copied denials that affect the producers of `topics` in this cluster.
-    pub fn find(&self, topics: &BTreeSet<&str>, source: &BTreeSet<Acl>, local: &BTreeSet<Acl>) -> Vec<Acl> {
-        let denials = local.intersection(source).filter(|acl| !is_allow(acl));
-        let revoked = self.deleted_grants.difference(local).chain(denials);
-        revoked
-            .filter(|acl| covers_writes(acl) && applies_to_writers(acl, topics))
-            .cloned()
-            .collect()
+    /// Returns the revocations that affect the producers of `topics` in a cluster with the ACLs `local`. A denial for one host
+    /// does not fence the source, so it is none.
+    pub fn find(&self, topics: &BTreeSet<&str>, local: &BTreeSet<Acl>) -> Vec<Acl> {
+        let is_in_effect = |acl: &Acl| {
+            if is_allow(acl) {
+                !local.contains(acl)
+            } else {
+                local.contains(acl) && acl.host == "*"
+            }
+        };
+        let found = self
+            .acls
+            .iter()
+            .filter(|acl| is_in_effect(acl) && applies_to_writers(acl, topics));
+        found.cloned().collect()
     }
 }
 
@@ -117,25 +133,38 @@ mod tests {
     use super::*;
 
     #[test]
-    fn deleted_grants_and_copied_denials_are_revocations() {
-        let [grant, deny] =
-            [3, 2].map(|permission| decode_acl(&format!(r#"[[2,3,4,{permission}],"orders","User:a","*"]"#)).unwrap());
-        let plan = AclPlan {
+    fn deleted_grants_and_later_denials_for_all_hosts_are_revocations() {
+        let acl = |permission, principal, host| {
+            decode_acl(&format!(
+                r#"[[2,3,4,{permission}],"orders","User:{principal}","{host}"]"#
+            ))
+            .unwrap()
+        };
+        let [grant, policy, fence, host_ban] = [acl(3, "a", "*"), acl(2, "a", "*"), acl(2, "*", "*"), acl(2, "*", "h")];
+        let first = AclPlan {
+            created_allows: vec![grant.clone()],
+            created_denies: vec![policy.clone()],
+            ..AclPlan::default()
+        };
+        let second = AclPlan {
             deleted_allows: vec![grant.clone()],
+            created_denies: vec![fence.clone(), host_ban.clone()],
             ..AclPlan::default()
         };
         let mut history = History::default();
         let load = |history: &History| Revocations::load(history, MirrorId(1)).unwrap();
-        for record in load(&history).add(&plan, 0) {
-            history.apply(record);
+        for (plan, created) in [(first, BTreeSet::new()), (second, [grant.clone()].into())] {
+            for record in load(&history).add(&plan, &created, 0) {
+                history.apply(record);
+            }
         }
-        let check = |topic: &str, source: &[&Acl], local: &[&Acl], expected: &[&Acl]| {
-            let [source, local] = [source, local].map(|acls| acls.iter().copied().cloned().collect());
-            let found = load(&history).find(&[topic].into(), &source, &local);
-            assert_eq!(Vec::from_iter(&found), expected);
+        let find = |topic, local: &[&Acl]| {
+            let local = local.iter().copied().cloned().collect();
+            BTreeSet::from_iter(load(&history).find(&[topic].into(), &local))
         };
-        check("orders", &[&deny], &[&deny], &[&grant, &deny]);
-        check("other", &[&deny], &[&deny], &[]);
-        check("orders", &[], &[&grant, &deny], &[]);
+        let denials = [&policy, &fence, &host_ban];
+        assert_eq!(find("orders", &denials), [grant.clone(), fence.clone()].into());
+        assert_eq!(find("other", &denials), BTreeSet::new());
+        assert_eq!(find("orders", &[&grant]), BTreeSet::new());
     }
 }
