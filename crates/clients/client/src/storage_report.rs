@@ -6,7 +6,7 @@
 //! ```text
 //! remote problems, one per line │ corrupt segments (8) │ per log directory: path, stray directories (8), stray bytes (8)
 //! ```
-//! A second field has one note per line, and a third has one problem per line.
+//! A second field has one note per line, and in release 0.4.0, a third has one problem per line.
 
 use std::collections::BTreeMap;
 
@@ -81,7 +81,7 @@ impl StorageReport {
         Self::lines_of(response, STORAGE_PROBLEMS_TAG)
     }
 
-    fn lines_of(response: &DescribeLogDirsResponse, wanted: u32) -> Vec<String> {
+    pub(crate) fn lines_of(response: &DescribeLogDirsResponse, wanted: u32) -> Vec<String> {
         let field = response.unknown_tagged_fields.iter().find(|(tag, _)| *tag == wanted);
         let text = field.and_then(|(_, field)| std::str::from_utf8(field).ok());
         text.unwrap_or_default().lines().map(str::to_owned).collect()
@@ -89,10 +89,6 @@ impl StorageReport {
 
     pub fn notes_to_tagged_field(notes: &[String]) -> (u32, Bytes) {
         (STORAGE_NOTES_TAG, notes.join("\n").into())
-    }
-
-    pub fn problems_to_tagged_field(problems: &[String]) -> (u32, Bytes) {
-        (STORAGE_PROBLEMS_TAG, problems.join("\n").into())
     }
 
     pub fn strays_in(&self, log_dir: &str) -> StrayData {

@@ -179,6 +179,16 @@ fn a_removed_segment_is_reported() {
         problems.assert_contains("Broker 2 has lost the segment file with the offsets 6 to 11 of t-0");
         let stop = output(&cluster, "status", "--safe-to-stop 1").await;
         stop.assert_contains("Node 1 is not safe to stop");
+        // A gap in every replica cannot be repaired, so it prevents no stop.
+        restart(&mut cluster, &[0, 1, 2, 3], |cluster| {
+            let segments = files(cluster, 1, "t-0", ".log");
+            cluster.hosts[1].disk.remove_file(&segments[1]).unwrap();
+        })
+        .await;
+        sleep_seconds(30).await;
+        let stop = output(&cluster, "status", "--safe-to-stop 1").await;
+        stop.assert_contains("No replica has the offsets 6 to 11 of t-0");
+        stop.assert_contains("Node 1 is safe to stop");
     });
 }
 

@@ -43,6 +43,7 @@ private_tags! {
         VOTER_PROBE_TAG = 0x4b5a;
         STORAGE_NOTES_TAG = 0x4b63;
         STORAGE_PROBLEMS_TAG = 0x4b64;
+        MISSING_SEGMENTS_TAG = 0x4b67;
     }
     DescribeQuorum {
         /// A field of the response's partition, while elections wait for logs: the milliseconds until the last wait ends, as an INT64.

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use klamm_client::{
-    Admin, ClientError, Connection, Endpoint, HealthReport, ReachabilityProbe, StorageReport, read_software_version,
-    software_version_request,
+    Admin, ClientError, Connection, Endpoint, HealthReport, MissingSegment, ReachabilityProbe, StorageReport,
+    read_software_version, software_version_request,
 };
 use klamm_io::time;
 use klamm_metadata::{METADATA_VERSION, MetadataVersion};
@@ -44,10 +44,12 @@ pub(super) struct BrokerStatus {
     pub(super) remote_storage_unknown: bool,
     /// The number of unrepaired corrupt segments, or `None` if the broker does not report it.
     pub(super) corrupt_segments: Option<u64>,
-    /// The set-aside records and the missing segments, which become notes of the status.
+    /// The set-aside records, which become notes of the status.
     #[serde(skip)]
     pub(super) storage_notes: Vec<String>,
-    /// The lost segment files. Brokers of release 0.4.0 report gaps and a lack of set-aside space instead.
+    #[serde(skip)]
+    pub(super) missing_segments: Vec<MissingSegment>,
+    /// The gaps and the lack of set-aside space that a broker of release 0.4.0 reports.
     #[serde(skip)]
     pub(super) storage_problems: Vec<String>,
     /// Whether the broker is fenced and its address has neither responded nor refused the connection.
@@ -103,10 +105,6 @@ impl BrokerStatus {
 
     pub(super) fn is_impaired(&self) -> bool {
         self.impairments.as_ref().is_some_and(|reasons| !reasons.is_empty())
-    }
-
-    pub(super) fn lacks_records(&self) -> bool {
-        self.corrupt_segments > Some(0) || !self.storage_problems.is_empty()
     }
 
     /// Returns whether the broker can take over a partition. A stale broker would not notice its election.
@@ -283,6 +281,7 @@ async fn read_version_and_disks(
     ClientError::check(response.error_code, None)?;
     let report = StorageReport::of(&response);
     broker.storage_notes = StorageReport::notes_of(&response);
+    broker.missing_segments = MissingSegment::all_of(&response);
     broker.storage_problems = StorageReport::problems_of(&response);
     broker.remote_storage_problems = report.as_ref().map(|report| report.remote_problems.clone());
     broker.corrupt_segments = report.as_ref().map(|report| report.corrupt_segments);

@@ -4,6 +4,7 @@
 //! current and complete metadata a verdict is unknown, so a script never continues because of missing information.
 
 mod brokers;
+mod gaps;
 mod notes;
 mod partitions;
 mod probe;

@@ -11,6 +11,7 @@ use klamm_types::{ErrorCode, TopicPartition};
 use serde::Serialize;
 
 use super::brokers::ReplicaCounts;
+use super::gaps::{GapFindings, ReportedGaps};
 use super::verdict::Unknowns;
 use crate::config_overrides::read_min_isr;
 use crate::topic_scan::{PartitionState, TopicScan};
@@ -36,6 +37,8 @@ pub(super) struct PartitionSummary {
     /// For each responding broker, the partitions whose replica on that broker is offline.
     #[serde(skip)]
     pub(super) offline_replicas: BTreeMap<i32, PartitionGroup>,
+    #[serde(skip)]
+    pub(super) gaps: GapFindings,
     /// The effect of the stop on partitions that have a replica out of sync, so that waiting can help.
     #[serde(skip)]
     pub(super) stop_when_degraded: StopImpact,
@@ -68,6 +71,7 @@ pub(super) struct PartitionContext {
     pub(super) live_brokers: BTreeSet<i32>,
     /// The brokers that may still serve and be in ISRs, but on which a stop must not rely.
     pub(super) impaired_brokers: BTreeSet<i32>,
+    pub(super) gaps: ReportedGaps,
     pub(super) reassignments: BTreeMap<TopicPartition, Reassignment>,
     pub(super) node_to_stop: Option<i32>,
 }
@@ -177,9 +181,13 @@ impl PartitionSummary {
         if is_degraded {
             self.under_replicated.add(topic, partition);
         }
+        let incomplete = context
+            .gaps
+            .evaluate(topic, partition.index, &partition.replicas, &mut self.gaps);
         if context.is_affected_by_stop(partition) {
             let is_other = |id: i32| context.node_to_stop != Some(id);
-            let is_impaired = |id: i32| is_other(id) && context.impaired_brokers.contains(&id);
+            let is_impaired =
+                |id: i32| is_other(id) && (context.impaired_brokers.contains(&id) || incomplete.contains(&id));
             let has_impaired_replica = partition.replicas.iter().any(|id| is_impaired(*id));
             // A replica that a reassignment is adding counts here, because the stop may be safe once it has caught up.
             let impact = if in_sync < partition.replicas.len() || has_impaired_replica {
@@ -313,6 +321,7 @@ mod tests {
         let context = PartitionContext {
             live_brokers: [1, 2, 3, 6, 7].into(),
             impaired_brokers: [6].into(),
+            gaps: ReportedGaps::default(),
             reassignments: [(TopicPartition::new("t", 0), reassignment)].into(),
             node_to_stop: Some(node),
         };

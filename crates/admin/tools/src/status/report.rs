@@ -9,6 +9,7 @@ use klamm_io::Io;
 use serde::Serialize;
 
 use super::brokers::{self, BrokerState, BrokerStatus};
+use super::gaps::ReportedGaps;
 use super::notes;
 use super::partitions::{PartitionContext, PartitionSummary, StopImpact};
 use super::quorum::{QuorumStatus, VoterStatus};
@@ -89,11 +90,12 @@ impl ClusterStatus {
             .filter(|broker| broker.is_live())
             .map(|broker| broker.id)
             .collect();
-        // The node to stop may have the only intact copy of a corrupt or lost segment.
+        // The node to stop may have the only intact copy of a corrupt segment.
         let impaired = brokers
             .iter()
-            .filter(|broker| broker.is_impaired() || broker.lacks_records());
+            .filter(|broker| broker.is_impaired() || broker.corrupt_segments > Some(0));
         context.impaired_brokers = impaired.map(|broker| broker.id).collect();
+        context.gaps = ReportedGaps::new(&brokers);
         let mut notes = notes::read(&admin, &mut brokers).await;
         let partitions = PartitionSummary::read(&admin, view.as_ref(), &context, &mut unknown).await;
         let wait = quorum.as_ref().and_then(|quorum| quorum.election_wait);
@@ -110,6 +112,8 @@ impl ClusterStatus {
                 .filter_map(|broker| offline_log_problem(broker, &partitions)),
         );
         found.extend(follower_problems(&partitions));
+        found.extend_from_slice(&partitions.gaps.problems);
+        notes.extend_from_slice(&partitions.gaps.notes);
         let verdict = unknown.verdict(!found.is_empty());
         let responding = brokers.iter().find(|broker| broker.is_live());
         Ok(Self {

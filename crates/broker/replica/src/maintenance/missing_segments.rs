@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
+use klamm_client::MissingSegment;
 use klamm_io::Blocking;
 use klamm_log::{LogSnapshot, MissingOffsets};
 use klamm_types::TopicPartition;
@@ -36,12 +37,12 @@ impl MissingSegments {
             .insert(name.clone(), (Arc::downgrade(partition), missing))
             .is_none()
         {
-            tracing::error!("this broker {description}");
+            tracing::error!("this broker {description}. If another replica has them, replace this one");
         }
     }
 
-    /// Returns one clause for each affected replica, unless retention has passed its missing offsets.
-    pub(crate) fn describe(&self) -> Vec<String> {
+    /// Returns one entry for each affected replica, unless retention has passed its missing offsets.
+    pub(crate) fn list(&self) -> Vec<MissingSegment> {
         let mut found = self.0.lock();
         found.retain(|_, (partition, missing)| {
             let start = partition
@@ -56,14 +57,11 @@ impl MissingSegments {
     }
 }
 
-fn describe(name: &TopicPartition, missing: &MissingOffsets) -> String {
-    let offsets = format!(
-        "the offsets {} to {} of {name}",
-        missing.offsets.start,
-        missing.offsets.end - 1
-    );
-    if missing.is_file_lost {
-        return format!("has lost the segment file with {offsets}. Replace this replica from one that has them");
+fn describe(name: &TopicPartition, missing: &MissingOffsets) -> MissingSegment {
+    MissingSegment {
+        partition: name.clone(),
+        first_offset: missing.offsets.start.0,
+        last_offset: missing.offsets.end.0 - 1,
+        is_file_lost: missing.is_file_lost,
     }
-    format!("has no segment with {offsets}. Replace this replica from one that has them")
 }

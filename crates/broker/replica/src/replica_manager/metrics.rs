@@ -169,7 +169,7 @@ fn collect_removals(manager: &ReplicaManager, samples: &mut Vec<Sample>) {
     }
     let discards = manager.fetchers.set_aside.committed_discards_count();
     samples.push(Sample::counter(&COMMITTED_DISCARDS, Vec::new(), discards));
-    let incomplete = manager.maintenance.scrubber.missing_segments.describe();
+    let incomplete = manager.maintenance.scrubber.missing_segments.list();
     samples.push(Sample::count(&MISSING_SEGMENTS, Vec::new(), incomplete.len()));
     let strays = manager.stray_usage();
     let count = strays.iter().map(|usage| usage.directories).sum();

@@ -185,11 +185,8 @@ impl ReplicaManager {
         self.fetchers.set_aside.describe()
     }
 
-    /// Describes the missing segments, in clauses whose subject is this broker.
-    pub fn storage_problems(&self) -> Vec<String> {
-        let mut problems = self.maintenance.scrubber.missing_segments.describe();
-        problems.truncate(MISSING_SEGMENT_NOTES_MAX);
-        problems
+    pub fn missing_segments(&self) -> Vec<klamm_client::MissingSegment> {
+        self.maintenance.scrubber.missing_segments.list()
     }
 
     pub fn isr(&self) -> &IsrTracker {
@@ -401,5 +398,3 @@ impl ReplicaManager {
         self.closer.close(broker_epoch).await;
     }
 }
-
-const MISSING_SEGMENT_NOTES_MAX: usize = 10;

@@ -92,7 +92,7 @@ pub(crate) fn handle(
                     response.unknown_tagged_fields.extend([
                         storage_report(&broker, &replicas).to_tagged_field(),
                         StorageReport::notes_to_tagged_field(&notes),
-                        StorageReport::problems_to_tagged_field(&replicas.storage_problems()),
+                        klamm_client::MissingSegment::to_tagged_field(&replicas.missing_segments()),
                     ]);
                 }
                 response
