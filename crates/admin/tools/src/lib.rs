@@ -10,6 +10,7 @@ mod admin;
 mod backup;
 mod balance;
 mod broker_api_versions;
+mod broker_configs;
 mod brokers;
 mod catalog;
 mod client_keys;

@@ -1,5 +1,6 @@
 //! Supplies the records of `klamm consume` and the console consumer, from a group or from assigned partitions.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use klamm_client::{
@@ -95,6 +96,24 @@ impl RecordSource {
         {
             consumer.assign(partition, start);
         }
+    }
+
+    /// Calls [`PartitionConsumer::restrict`], unless a group assigns the partitions.
+    pub(crate) fn restrict(&mut self, partitions: Option<BTreeSet<TopicPartition>>) {
+        if let Consumer::Partitions(consumer) = &mut self.consumer {
+            consumer.restrict(partitions);
+        }
+    }
+
+    /// Returns the offset after the returned records of each partition, by its number. It is empty for a group.
+    pub(crate) fn positions(&self) -> BTreeMap<i32, i64> {
+        let Consumer::Partitions(consumer) = &self.consumer else {
+            return BTreeMap::new();
+        };
+        consumer
+            .positions()
+            .map(|(tp, offset)| (tp.partition.0, offset))
+            .collect()
     }
 
     /// Waits up to `limit` for records, but may return earlier without any. The records of all earlier calls count as processed.

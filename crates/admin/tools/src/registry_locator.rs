@@ -5,14 +5,14 @@
 
 use std::collections::BTreeSet;
 
-use klamm_client::{Admin, ClientSecurity, Endpoint, resource_type};
+use klamm_client::{Admin, ClientSecurity, Endpoint};
 use klamm_config::{Properties, is_loopback, keys};
 use klamm_io::Io;
 use klamm_registry_client::{Endpoints, HttpOptions, HttpTransport, Method, RegistryClient, URL_KEY};
 use klamm_types::ErrorCode;
 
-use crate::client_properties;
 use crate::failure::{Failure, bail};
+use crate::{broker_configs, client_properties};
 
 pub(crate) struct RegistryLocator {
     io: Io,
@@ -34,6 +34,8 @@ pub(crate) struct BrokerRegistries<'a> {
     admin: &'a Admin,
     urls: Vec<String>,
     topics: BTreeSet<String>,
+    /// Whether every broker has responded.
+    is_complete: bool,
 }
 
 impl RegistryLocator {
@@ -60,23 +62,14 @@ impl RegistryLocator {
         };
         let mut urls = Vec::new();
         let mut topics = BTreeSet::new();
-        for node in admin.client.nodes().await?.iter() {
-            let entries = admin
-                .describe_configs(resource_type::BROKER, &node.id.to_string(), false)
-                .await?;
-            let value = |key: &str| entries.iter().find(|entry| entry.name == key)?.value.as_deref();
-            let listeners = value(keys::KLAMM_SCHEMA_REGISTRY_LISTENERS.name()).unwrap_or_default();
-            urls.extend(
-                listeners
-                    .split(',')
-                    .filter_map(|listener| advertised_url(listener, &node.endpoint.host)),
-            );
-            topics.insert(
-                value(keys::KLAMM_SCHEMA_REGISTRY_TOPIC.name())
-                    .unwrap_or(klamm_registry::TOPIC)
-                    .trim()
-                    .to_owned(),
-            );
+        let listeners_key = keys::KLAMM_SCHEMA_REGISTRY_LISTENERS.name();
+        let topic_key = keys::KLAMM_SCHEMA_REGISTRY_TOPIC.name();
+        let (brokers, is_complete) = Box::pin(broker_configs::read(&admin.client, &[listeners_key, topic_key])).await?;
+        for broker in brokers {
+            let value = |key: &str| broker.values.get(key).map(String::as_str);
+            let listeners = value(listeners_key).unwrap_or_default().split(',');
+            urls.extend(listeners.filter_map(|listener| advertised_url(listener, &broker.host)));
+            topics.insert(value(topic_key).unwrap_or(klamm_registry::TOPIC).to_owned());
         }
         // Credentials must not fall back to an unencrypted listener.
         if urls.iter().any(|url| url.starts_with("https")) {
@@ -84,7 +77,12 @@ impl RegistryLocator {
         }
         // A listener on port 0 is unusable, and must not use up the attempts.
         urls.sort_by_key(|url| url.ends_with(":0"));
-        Ok(Discovery::Brokers(BrokerRegistries { admin, urls, topics }))
+        Ok(Discovery::Brokers(BrokerRegistries {
+            admin,
+            urls,
+            topics,
+            is_complete,
+        }))
     }
 
     pub(crate) async fn connect(&self, discovery: Discovery<'_>) -> Result<RegistryClient, Failure> {
@@ -93,7 +91,7 @@ impl RegistryLocator {
             Discovery::Brokers(brokers) => brokers,
         };
         let cluster_id = brokers.admin.describe_cluster(false).await?.cluster_id;
-        let mut reason = "no broker sets klamm.schema.registry.listeners".to_owned();
+        let mut reason = "no responding broker sets klamm.schema.registry.listeners".to_owned();
         for url in brokers.urls.iter().take(ATTEMPTS_MAX) {
             match self.try_listener(url, &cluster_id).await {
                 Ok(client) => return Ok(client),
@@ -176,8 +174,9 @@ impl RegistryLocator {
 }
 
 impl BrokerRegistries<'_> {
+    /// Returns `false` only if no broker has a listener for the registry.
     pub(crate) fn serve_registry(&self) -> bool {
-        !self.urls.is_empty()
+        !self.urls.is_empty() || !self.is_complete
     }
 
     /// Returns `false` if the registry's topic does not exist.

@@ -43,6 +43,36 @@ fn the_selected_records_are_copied_unchanged() {
 }
 
 #[test]
+fn a_key_that_an_expansion_has_moved_stays_in_order() {
+    let node = start_node("");
+    node.run("topic create t -p 2");
+    node.run("topic create once followed -p 5");
+    let lines = |value: usize| {
+        let line = |key| format!("{{\"timestamp\":{value},\"key\":\"k{key}\",\"value\":\"{value}\"}}\n");
+        (0..100).map(line).collect::<String>()
+    };
+    send(&node, "produce t --json", &(0..10).map(lines).collect::<String>());
+    node.run("topic alter t --partitions 3");
+    send(&node, "produce t --json", &(10..20).map(lines).collect::<String>());
+    let copy = "--repartition -X max.poll.records=7 -X max.partition.fetch.bytes=2000";
+    node.run(&format!("copy t once {copy} --group g -n 1234"));
+    node.run(&format!("copy t once {copy} --group g"));
+    node.run(&format!("copy t followed {copy} --follow -n 2000"));
+    for topic in ["once", "followed"] {
+        let mut values = BTreeMap::<String, Vec<i64>>::new();
+        for record in read_records(&node, topic) {
+            let timestamps = values.entry(record["key"].to_string()).or_default();
+            timestamps.extend(record["timestamp"].as_i64());
+        }
+        assert_eq!(values.len(), 100);
+        assert!(
+            values.values().all(|found| found.iter().copied().eq(0..20)),
+            "{values:?}"
+        );
+    }
+}
+
+#[test]
 fn the_invalid_record_of_a_rejected_batch_can_be_found() {
     let node = start_node("");
     node.run("topic create t");
@@ -129,6 +159,26 @@ fn a_signal_commits_every_copied_record() {
     send_signal(&copy, Signal::TERM).unwrap();
     assert!(!copy.wait_timeout(WAIT_TIMEOUT).unwrap().unwrap().success());
     assert_eq!(committed_count(&node), node.run("consume late -e").lines().count());
+}
+
+#[test]
+fn a_following_copy_commits_past_a_transaction_marker() {
+    let node = start_node("");
+    node.run("topic create t copy");
+    node.run("producer-perf-test --topic t --num-records 1 --record-size 1 --throughput -1 --transactional-id x");
+    let _copy = Process::spawn(&mut node.node().tool("copy t copy --group g --follow")).unwrap();
+    wait_until(|| committed_count(&node) == 2);
+}
+
+#[test]
+fn an_empty_registry_receives_no_foreign_schema_id() {
+    let source = start_node("klamm.schema.registry.listeners=");
+    let target = start_node("");
+    send(&source, "produce t --value-format hex", "000000000102");
+    target.run("topic create t");
+    let line = format!("copy t t --to-bootstrap-server {}", target.node().broker());
+    check_failure(&source, &line, "", "the source's registry is unknown");
+    source.run(&format!("{line} --value-format text"));
 }
 
 #[test]

@@ -99,4 +99,9 @@ fn an_open_transaction_is_reported() {
     ] {
         assert!(printed.contains(expected), "{printed}");
     }
+    let printed = combined_output(&execute(&node, "copy t copy --tail 2", ""), true);
+    assert!(
+        printed.contains("open transaction") && printed.contains("Copied 1 record"),
+        "{printed}"
+    );
 }

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use klamm_testkit::{ProcessCluster, RegistryApi, eventually};
+use klamm_testkit::{ProcessCluster, RegistryApi, Signal, combined_output, eventually};
 use serde_json::json;
 
 use super::registry_node::{RegistryNode, api_at};
@@ -39,6 +39,22 @@ fn every_node_reads_every_write_before_and_after_a_failover() {
             assert_eq!(body["schema"], schema(size));
         }
     }
+}
+
+#[test]
+fn produce_finds_the_subject_while_a_crashed_broker_is_still_listed() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut cluster, apis) = start_cluster(dir.path());
+    for topic in ["t", "_schemas --config cleanup.policy=compact"] {
+        cluster.nodes[0].run_tool(&format!("topics --create --replica-assignment 1 --topic {topic}"));
+    }
+    apis[0].register("t-value", "AVRO", "\"long\"");
+    // Without a quorum, no controller fences the brokers.
+    cluster.nodes[1].process.as_ref().unwrap().signal(Signal::STOP);
+    cluster.nodes[2].kill();
+    let output = cluster.tool_at(&cluster.nodes[0].broker(), "produce", "", &["t"], "not a number");
+    let printed = combined_output(&output, false);
+    assert!(printed.contains("Cannot produce line 1"), "{printed}");
 }
 
 #[test]

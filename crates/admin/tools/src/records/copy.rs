@@ -7,13 +7,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_client::{Client, ConsumedRecord, IsolationLevel, ProducerRecord, StartOffset};
+use klamm_client::{Client, ConsumedRecord, ConsumerConfig, IsolationLevel, ProducerRecord, StartOffset};
 use klamm_io::time;
 use klamm_types::{ErrorCode, TopicPartition};
 
 use super::announce_flush;
 use super::copy_sender::{CopySender, SourceOffset};
 use super::destination::{Destination, ReplayArgs};
+use super::merge::TimestampMerge;
 use super::printer::{Layout, Printer};
 use super::schema_mapper::SchemaMapper;
 use super::selection::{
@@ -65,6 +66,7 @@ struct Copier<'a> {
     schemas: SchemaMapper<'a>,
     destination: Destination<'a>,
     sender: &'a CopySender,
+    merge: TimestampMerge,
     selected_count: u64,
     /// Whether a transaction in the selection was open at the start.
     awaits_transaction: bool,
@@ -165,6 +167,7 @@ impl<'a> Copier<'a> {
             filter: Printer::new(session, selection.formats.formats(), filter, Layout::Nothing, terminal),
             destination,
             sender,
+            merge: TimestampMerge::default(),
             selected_count: 0,
             awaits_transaction: false,
         })
@@ -187,6 +190,11 @@ impl<'a> Copier<'a> {
         let logs = list_ranges(client, partitions, IsolationLevel::ReadUncommitted).await?;
         let mut ranges = selection.apply_until(client, &logs, terminal).await?;
         let starts = if let Some(count) = selection.tail {
+            let consequence = "The last records are counted from there.";
+            let stable = report_open_transactions(client, &ranges, config.isolation, consequence, terminal).await?;
+            for (range, stable) in ranges.values_mut().zip(stable.values()) {
+                range.end = range.end.min(*stable);
+            }
             let tail = Tail {
                 client,
                 config: &config,
@@ -207,6 +215,9 @@ impl<'a> Copier<'a> {
             let ends = ranges.iter().map(|(partition, range)| (partition.clone(), range.end));
             config.end_offsets = Some(Arc::new(ends.collect()));
         }
+        if self.args.replay.repartition && ranges.len() > 1 {
+            self.start_merge(client, &ranges, &mut config).await?;
+        }
         let mut source = RecordSource::for_partitions(client, config);
         source.require_topic(&selection.topic);
         for (partition, range) in &ranges {
@@ -220,6 +231,19 @@ impl<'a> Copier<'a> {
             });
         }
         Ok((source, ranges))
+    }
+
+    async fn start_merge(&mut self, client: &Client, ranges: &Ranges, config: &mut ConsumerConfig) -> Outcome {
+        let ends = match &config.end_offsets {
+            Some(ends) => BTreeMap::clone(ends),
+            // With `--follow`, an open transaction must not stop the other partitions.
+            None => list_ends(client, ranges, config.isolation).await?,
+        };
+        self.merge = TimestampMerge::new(ends);
+        // The consumer holds one fetch of every partition.
+        let share = i32::try_from(MERGED_BYTES_MAX / ranges.len()).unwrap_or(i32::MAX);
+        config.partition_bytes_max = config.partition_bytes_max.min(share.max(FETCH_BYTES_MIN));
+        Ok(())
     }
 
     /// Returns the first offsets of the selection. The other partitions start with their oldest record.
@@ -267,17 +291,23 @@ impl<'a> Copier<'a> {
         let mut bar = (!self.args.follow).then(|| ProgressBar::new("offsets", total.sum(), terminal));
         let count_max = self.args.selection.max_messages.unwrap_or(u64::MAX);
         while self.selected_count < count_max {
+            let awaited = self.merge.awaited();
+            let is_merging = awaited.is_some();
+            source.restrict(awaited);
             let records = if self.args.follow {
-                source.poll(COMMIT_INTERVAL).await?
-            } else if let Some(records) = self.read_next(source, ranges).await? {
-                records
+                Some(source.poll(COMMIT_INTERVAL).await?)
             } else {
+                self.read_next(source, ranges).await?
+            };
+            if records.is_none() && !is_merging {
                 // The last offsets can be transaction markers.
                 for (partition, range) in ranges {
                     self.sender.advance(partition.partition.0, range.end.max(range.start));
                 }
                 break;
-            };
+            }
+            let positions = source.positions();
+            let records = self.merge.add(records.unwrap_or_default(), &positions);
             let read_count = records.len() as u64;
             if read_count > 0 {
                 self.destination.count_partitions(terminal).await?;
@@ -292,6 +322,12 @@ impl<'a> Copier<'a> {
                 self.selected_count += u64::from(is_selected);
             }
             self.sender.check_deliveries()?;
+            if self.args.follow && self.selected_count < count_max {
+                // A group that stayed before a marker would report a loss after retention has deleted that marker.
+                for (partition, position) in positions.into_iter().filter(|(index, _)| !self.merge.holds(*index)) {
+                    self.sender.advance(partition, position);
+                }
+            }
             if let Some(bar) = &mut bar {
                 bar.advance(read_count, terminal)?;
             }
@@ -456,6 +492,8 @@ async fn is_same_topic(topic: &str, first: &Session, second: &Session) -> Result
 
 /// A kill repeats the records of about this time.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
+const MERGED_BYTES_MAX: usize = 16 << 20;
+const FETCH_BYTES_MIN: i32 = 64 << 10;
 const LAST_COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) const EXAMPLES: &str = "Examples:
   klamm copy orders-dlq orders --repartition --group replay

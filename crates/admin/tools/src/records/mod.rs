@@ -6,6 +6,7 @@ mod copy_sender;
 mod decoder;
 mod destination;
 mod line_encoder;
+mod merge;
 mod printer;
 pub(crate) mod produce;
 mod schema_mapper;

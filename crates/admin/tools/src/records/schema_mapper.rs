@@ -20,6 +20,7 @@ pub(super) struct SchemaMapper<'a> {
     topics: [&'a str; 2],
     /// The registries of both sides, or `None` until a record has a schema ID.
     registries: Option<[Option<RegistryClient>; 2]>,
+    lacks_source_registry: Option<bool>,
     /// The parts that need a check.
     parts: Vec<RecordPart>,
     subjects: Subjects,
@@ -51,6 +52,7 @@ impl<'a> SchemaMapper<'a> {
             sessions: [source, target],
             topics: [&selection.topic, topic],
             registries: None,
+            lacks_source_registry: None,
             parts,
             subjects,
             mappings: BTreeMap::new(),
@@ -108,9 +110,10 @@ impl<'a> SchemaMapper<'a> {
     async fn find_mapping(&mut self, part: RecordPart, id: SchemaId) -> Result<Mapping, String> {
         let [source_subject, subject] = self.topics.map(|topic| part.subject(topic));
         let has_subject = self.subjects.contains_key(&part);
-        let (source, target) = match self.find_registries().await? {
-            [None, None] => return Ok(Mapping::Plain),
-            [None, Some(_)] => {
+        let registries = self.find_registries().await?;
+        let (source, target) = match registries {
+            [None, None] if !Box::pin(self.lacks_source_registry()).await => return Ok(Mapping::Plain),
+            [None, _] => {
                 return Err(format!(
                     "the {part} seems to have {id}, but the source's registry is unknown; create its profile with --registry"
                 ));
@@ -142,6 +145,18 @@ impl<'a> SchemaMapper<'a> {
              register it there with klamm schema create {subject} FILE{}",
             self.sessions[1].cluster_option()
         ))
+    }
+
+    /// Returns whether only the destination has a registry. Although it is empty, it will assign the source's IDs to other schemas.
+    async fn lacks_source_registry(&mut self) -> bool {
+        let [source, target] = self.sessions;
+        match self.lacks_source_registry {
+            Some(known) => known,
+            None => {
+                let lacks = target.serves_registry().await && !source.serves_registry().await;
+                *self.lacks_source_registry.insert(lacks)
+            }
+        }
     }
 
     async fn find_registries(&mut self) -> Result<[Option<RegistryClient>; 2], String> {

@@ -8,14 +8,15 @@ use klamm_io::time;
 use klamm_registry_client::{PayloadEncoder, RecordPart};
 use klamm_schema::Envelope;
 
-use crate::failure::{Failure, failure};
+use crate::failure::{Failure, bail};
 use crate::terminal::{Terminal, printable};
 use crate::verbs::Session;
 
 /// The latest schema of each part that has a subject.
 pub(super) type Subjects = BTreeMap<RecordPart, PayloadEncoder>;
 
-/// Looks up the subjects of `parts`. A failing registry causes only a warning, because most topics do not depend on it.
+/// Looks up the subjects of `parts`. An outage of the registry is an error. A registry that this user cannot find, reach or read
+/// causes only a warning, because most topics do not depend on it.
 pub(super) async fn find_subjects(
     session: &Session,
     topic: &str,
@@ -26,29 +27,34 @@ pub(super) async fn find_subjects(
     if parts.is_empty() {
         return Ok(subjects);
     }
+    let options = Vec::from_iter(parts.iter().map(|part| format!("--{part}-format text"))).join(" ");
+    // The result is `Ok(Some(reason))` in an outage.
     let lookup = async {
         if let Some(registry) = session.find_registry().await? {
             for part in parts {
-                let latest = PayloadEncoder::for_latest(&registry, &part.subject(topic)).await?;
-                subjects.extend(latest.map(|encoder| (*part, encoder)));
+                match PayloadEncoder::for_latest(&registry, &part.subject(topic)).await {
+                    Err(error) if error.is_unavailable() => return Ok(Some(error.to_string())),
+                    latest => subjects.extend(latest?.map(|encoder| (*part, encoder))),
+                }
             }
         }
-        Ok(())
+        Ok::<_, Failure>(None)
     };
     let found = time::timeout(LOOKUP_TIMEOUT, Box::pin(lookup)).await;
-    if let Err(failure) = found.unwrap_or_else(|_| Err(failure!("the lookup timed out."))) {
-        let mut reason = failure.to_string();
-        if failure.is_cluster_denial() {
-            let options = Vec::from_iter(parts.iter().map(|part| format!("--{part}-format text")));
-            reason = format!(
-                "finding the registry requires DescribeConfigs on the cluster. Create the profile with --registry URL, or \
-                 pass {} to send the bytes unchecked.",
-                options.join(" ")
-            );
-        }
-        let warning = format!("WARN Cannot check whether topic {topic} has a schema: {reason}");
-        terminal.error_line(printable(&warning))?;
-    }
+    let unchecked = format!("Cannot check whether topic {topic} has a schema");
+    let reason = match found.unwrap_or_else(|_| Ok(Some("the registry did not respond".to_owned()))) {
+        Ok(None) => return Ok(subjects),
+        Ok(Some(reason)) => bail!(
+            "{}. Repeat the command, or pass {options} to send the bytes unchecked.",
+            printable(&format!("{unchecked}: {reason}"))
+        ),
+        Err(failure) if failure.is_cluster_denial() => format!(
+            "finding the registry requires DescribeConfigs on the cluster. Create the profile with --registry URL, or pass \
+             {options} to send the bytes unchecked."
+        ),
+        Err(failure) => failure.to_string(),
+    };
+    terminal.error_line(printable(&format!("WARN {unchecked}: {reason}")))?;
     Ok(subjects)
 }
 
@@ -70,4 +76,4 @@ pub(super) fn payload_mut(record: &mut ProducerRecord, part: RecordPart) -> &mut
     }
 }
 
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);

@@ -67,6 +67,13 @@ impl Session {
         locator.connect(discovery).await.map(Some)
     }
 
+    /// Returns whether the brokers serve a registry, even an empty one.
+    pub(crate) async fn serves_registry(&self) -> bool {
+        let locator = self.registry_locator();
+        let discovery = locator.discover(Some(&self.admin)).await;
+        matches!(discovery, Ok(Discovery::Brokers(brokers)) if brokers.serve_registry())
+    }
+
     fn registry_locator(&self) -> RegistryLocator {
         let url = self.properties.get(URL_KEY);
         RegistryLocator::new(self.admin.client.io(), self.properties.clone(), url, Some(&self.admin))

@@ -3,11 +3,11 @@
 //! One request is in flight per broker. `poll` decompresses a response in portions, and fetches again when all of it has been
 //! returned. Fetch sessions are not used. After a leader change, a position is validated before it is fetched (KIP-320).
 
+mod config;
 mod fetched_batches;
 mod position;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -27,48 +27,9 @@ use crate::offsets::Visibility;
 use crate::offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, ListedOffsets};
 use crate::{Client, ClientError, Target};
 
+pub use config::{ConsumerConfig, IsolationLevel, StartOffset};
 pub use fetched_batches::AbortedTransactions;
 pub(crate) use position::EpochOffset;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum IsolationLevel {
-    ReadUncommitted = 0,
-    ReadCommitted = 1,
-}
-
-/// The position to start from, or to reset to when the position is out of range.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StartOffset {
-    Earliest,
-    Latest,
-    At(i64),
-    /// The first record at or after a timestamp in milliseconds, or the end if there is none.
-    Time(i64),
-    /// Like `Time`, relative to the time of the lookup (`auto.offset.reset=by_duration`).
-    Age(Duration),
-}
-
-#[derive(Clone, Debug)]
-pub struct ConsumerConfig {
-    pub isolation: IsolationLevel,
-    /// The maximum time that the broker delays a fetch response until `bytes_min` bytes are available.
-    pub wait: Duration,
-    pub bytes_min: i32,
-    pub bytes_max: i32,
-    pub partition_bytes_max: i32,
-    /// The position that the consumer resets to when its current position is out of range.
-    pub reset: StartOffset,
-    /// Whether a position that is missing or out of range is an error instead of being reset (`auto.offset.reset=none`).
-    pub forbids_reset: bool,
-    /// `client.rack`, with which a leader can redirect the consumer to a nearby follower (KIP-392).
-    pub rack: Option<String>,
-    /// The time after which a consumer that reads from a follower returns to the leader (`metadata.max.age.ms`).
-    pub metadata_age_max: Duration,
-    pub checks_crcs: bool,
-    pub poll_records_max: usize,
-    /// The offsets before which the consumer stops. If they are set, a partition without an entry is not read.
-    pub end_offsets: Option<Arc<BTreeMap<TopicPartition, i64>>>,
-}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumedRecord {
@@ -95,6 +56,8 @@ pub struct PartitionConsumer {
     busy_nodes: BTreeSet<i32>,
     /// The batches of the last response that `poll` has not returned yet.
     fetched: VecDeque<FetchedBatches>,
+    /// The only partitions that are read, or `None` for all.
+    restriction: Option<BTreeSet<TopicPartition>>,
 }
 
 struct CompletedRequest {
@@ -130,33 +93,6 @@ impl ConsumedRecord {
     }
 }
 
-impl Default for ConsumerConfig {
-    fn default() -> Self {
-        Self {
-            isolation: IsolationLevel::ReadUncommitted,
-            wait: Duration::from_millis(500),
-            bytes_min: 1,
-            bytes_max: 50 << 20,
-            partition_bytes_max: 1 << 20,
-            reset: StartOffset::Latest,
-            forbids_reset: false,
-            rack: None,
-            metadata_age_max: Duration::from_secs(300),
-            checks_crcs: true,
-            poll_records_max: usize::MAX,
-            end_offsets: None,
-        }
-    }
-}
-
-impl ConsumerConfig {
-    fn end_offset(&self, partition: &TopicPartition) -> i64 {
-        self.end_offsets
-            .as_ref()
-            .map_or(i64::MAX, |ends| ends.get(partition).copied().unwrap_or(0))
-    }
-}
-
 impl PartitionConsumer {
     pub fn new(client: Client, config: ConsumerConfig) -> Self {
         Self {
@@ -168,6 +104,7 @@ impl PartitionConsumer {
             requests: InFlight::default(),
             busy_nodes: BTreeSet::new(),
             fetched: VecDeque::new(),
+            restriction: None,
         }
     }
 
@@ -191,6 +128,20 @@ impl PartitionConsumer {
         self.is_metadata_stale = true;
     }
 
+    /// Pauses all partitions except these, or resumes all for `None`. A paused partition keeps its buffered records.
+    pub fn restrict(&mut self, partitions: Option<BTreeSet<TopicPartition>>) {
+        self.restriction = partitions;
+    }
+
+    fn is_paused(&self, partition: &TopicPartition) -> bool {
+        self.restriction.as_ref().is_some_and(|only| !only.contains(partition))
+    }
+
+    /// Returns the known results of [`Self::position`].
+    pub fn positions(&self) -> impl Iterator<Item = (&TopicPartition, i64)> {
+        self.positions.keys().filter_map(|tp| Some((tp, self.position(tp)?)))
+    }
+
     pub fn is_assigned(&self, partition: &TopicPartition) -> bool {
         self.positions.contains_key(partition)
     }
@@ -204,13 +155,13 @@ impl PartitionConsumer {
         self.positions.get(partition)?.epoch_offset()
     }
 
-    /// Returns whether partitions are assigned and all of them have reached [`ConsumerConfig::end_offsets`].
+    /// Returns whether partitions are assigned and all of them are paused or have reached [`ConsumerConfig::end_offsets`].
     pub fn is_at_end(&self) -> bool {
         !self.positions.is_empty()
             && self
                 .positions
                 .iter()
-                .all(|(tp, position)| self.has_reached_end(tp, position))
+                .all(|(tp, position)| self.is_paused(tp) || self.has_reached_end(tp, position))
     }
 
     fn has_reached_end(&self, tp: &TopicPartition, position: &Position) -> bool {
@@ -265,17 +216,21 @@ impl PartitionConsumer {
         let mut bytes = 0;
         while bytes < POLL_BYTES_MAX
             && records.len() < self.config.poll_records_max
-            && let Some(batches) = self.fetched.front_mut()
+            && let Some(index) = self
+                .fetched
+                .iter()
+                .position(|batches| !self.is_paused(&batches.partition))
         {
+            let batches = &mut self.fetched[index];
             let count = records.len();
             let position = self.positions.get_mut(&batches.partition);
             match position.map_or(Ok(None), |position| {
                 batches.read_batch(position, &self.config, &mut records)
             }) {
                 Ok(Some(size)) => bytes += size,
-                Ok(None) => drop(self.fetched.pop_front()),
+                Ok(None) => drop(self.fetched.remove(index)),
                 Err(error) if count == 0 => {
-                    self.fetched.pop_front();
+                    self.fetched.remove(index);
                     return Err(error);
                 }
                 // The next call reports the corrupt batch, after the records that precede it.
@@ -375,7 +330,7 @@ impl PartitionConsumer {
             };
             let requested = if !position.is_valid_in(leader.epoch) {
                 validations.entry(leader.node)
-            } else if self.has_reached_end(tp, position) {
+            } else if self.is_paused(tp) || self.has_reached_end(tp, position) {
                 continue;
             } else {
                 let follower = position.follower.filter(|(_, expiry)| now < *expiry);
