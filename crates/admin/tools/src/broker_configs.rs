@@ -14,8 +14,8 @@ pub(crate) struct BrokerConfigs {
     pub(crate) values: BTreeMap<String, String>,
 }
 
-/// Returns the configs of at least one broker, and whether all brokers have responded.
-pub(crate) async fn read(client: &Client, keys: &[&str]) -> Result<(Vec<BrokerConfigs>, bool), ClientError> {
+/// Returns the configs of at least one broker.
+pub(crate) async fn read(client: &Client, keys: &[&str]) -> Result<Vec<BrokerConfigs>, ClientError> {
     let mut retry = client.retry();
     loop {
         let nodes = client.nodes().await?;
@@ -26,8 +26,7 @@ pub(crate) async fn read(client: &Client, keys: &[&str]) -> Result<(Vec<BrokerCo
         });
         let results = join_all(reads).await;
         if results.iter().any(Result::is_ok) {
-            let is_complete = results.iter().all(Result::is_ok);
-            return Ok((results.into_iter().flatten().collect(), is_complete));
+            return Ok(results.into_iter().flatten().collect());
         }
         let errors = results.into_iter().filter_map(Result::err);
         match errors.max_by_key(|error| error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)) {

@@ -1,6 +1,6 @@
 //! Supplies the records of `klamm consume` and the console consumer, from a group or from assigned partitions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use klamm_client::{
@@ -95,13 +95,6 @@ impl RecordSource {
             && !consumer.is_assigned(&partition)
         {
             consumer.assign(partition, start);
-        }
-    }
-
-    /// Calls [`PartitionConsumer::restrict`], unless a group assigns the partitions.
-    pub(crate) fn restrict(&mut self, partitions: Option<BTreeSet<TopicPartition>>) {
-        if let Consumer::Partitions(consumer) = &mut self.consumer {
-            consumer.restrict(partitions);
         }
     }
 

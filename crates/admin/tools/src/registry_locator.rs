@@ -34,8 +34,6 @@ pub(crate) struct BrokerRegistries<'a> {
     admin: &'a Admin,
     urls: Vec<String>,
     topics: BTreeSet<String>,
-    /// Whether every broker has responded.
-    is_complete: bool,
 }
 
 impl RegistryLocator {
@@ -64,7 +62,7 @@ impl RegistryLocator {
         let mut topics = BTreeSet::new();
         let listeners_key = keys::KLAMM_SCHEMA_REGISTRY_LISTENERS.name();
         let topic_key = keys::KLAMM_SCHEMA_REGISTRY_TOPIC.name();
-        let (brokers, is_complete) = Box::pin(broker_configs::read(&admin.client, &[listeners_key, topic_key])).await?;
+        let brokers = Box::pin(broker_configs::read(&admin.client, &[listeners_key, topic_key])).await?;
         for broker in brokers {
             let value = |key: &str| broker.values.get(key).map(String::as_str);
             let listeners = value(listeners_key).unwrap_or_default().split(',');
@@ -77,12 +75,7 @@ impl RegistryLocator {
         }
         // A listener on port 0 is unusable, and must not use up the attempts.
         urls.sort_by_key(|url| url.ends_with(":0"));
-        Ok(Discovery::Brokers(BrokerRegistries {
-            admin,
-            urls,
-            topics,
-            is_complete,
-        }))
+        Ok(Discovery::Brokers(BrokerRegistries { admin, urls, topics }))
     }
 
     pub(crate) async fn connect(&self, discovery: Discovery<'_>) -> Result<RegistryClient, Failure> {
@@ -174,9 +167,8 @@ impl RegistryLocator {
 }
 
 impl BrokerRegistries<'_> {
-    /// Returns `false` only if no broker has a listener for the registry.
     pub(crate) fn serve_registry(&self) -> bool {
-        !self.urls.is_empty() || !self.is_complete
+        !self.urls.is_empty()
     }
 
     /// Returns `false` if the registry's topic does not exist.

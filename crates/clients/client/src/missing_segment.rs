@@ -1,6 +1,7 @@
 //! Reports the offsets that a broker's replicas lack, in a tagged field of the [storage report](crate::StorageReport).
 //!
-//! The field has one line for each replica: the topic, the partition, the first and the last offset, and `lost` or `gap`.
+//! The field has one line for each replica: the topic, the partition, the first and the last offset of its first gap, the number of
+//! all its missing offsets, and `lost` or `gap`.
 
 use std::fmt;
 
@@ -16,6 +17,8 @@ pub struct MissingSegment {
     pub partition: TopicPartition,
     pub first_offset: i64,
     pub last_offset: i64,
+    /// The number of missing offsets, including those of later gaps.
+    pub count: i64,
     /// Whether the file has disappeared while the broker was running.
     pub is_file_lost: bool,
 }
@@ -31,8 +34,8 @@ impl MissingSegment {
             let TopicPartition { topic, partition } = &missing.partition;
             let kind = if missing.is_file_lost { "lost" } else { "gap" };
             format!(
-                "{topic} {} {} {} {kind}",
-                partition.0, missing.first_offset, missing.last_offset
+                "{topic} {} {} {} {} {kind}",
+                partition.0, missing.first_offset, missing.last_offset, missing.count
             )
         });
         (MISSING_SEGMENTS_TAG, Vec::from_iter(lines).join("\n").into())
@@ -44,6 +47,7 @@ impl MissingSegment {
             partition: TopicPartition::new(words.next()?, words.next()?.parse().ok()?),
             first_offset: words.next()?.parse().ok()?,
             last_offset: words.next()?.parse().ok()?,
+            count: words.next()?.parse().ok()?,
             is_file_lost: words.next()? == "lost",
         })
     }
@@ -61,7 +65,11 @@ impl fmt::Display for MissingSegment {
             f,
             "{state} with the offsets {} to {} of {}",
             self.first_offset, self.last_offset, self.partition
-        )
+        )?;
+        match self.count - (self.last_offset - self.first_offset + 1) {
+            ..=0 => Ok(()),
+            others => write!(f, ", and lacks {others} other offsets"),
+        }
     }
 }
 

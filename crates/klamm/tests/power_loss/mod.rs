@@ -189,6 +189,16 @@ fn a_removed_segment_is_reported() {
         let stop = output(&cluster, "status", "--safe-to-stop 1").await;
         stop.assert_contains("No replica has the offsets 6 to 11 of t-0");
         stop.assert_contains("Node 1 is safe to stop");
+        // The shared gap does not hide a later one.
+        cluster.produce("t", 20).await;
+        cluster.stop(3).await;
+        let segments = files(&cluster, 3, "t-0", ".log");
+        cluster.hosts[3].disk.remove_file(&segments[2]).unwrap();
+        cluster.start_node(3).await.unwrap();
+        sleep_seconds(8).await;
+        let stop = output(&cluster, "status", "--safe-to-stop 1").await;
+        stop.assert_contains("Broker 3 has no segment with the offsets 6 to 11 of t-0, and lacks");
+        stop.assert_contains("Node 1 is not safe to stop");
     });
 }
 

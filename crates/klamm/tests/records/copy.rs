@@ -43,10 +43,10 @@ fn the_selected_records_are_copied_unchanged() {
 }
 
 #[test]
-fn a_key_that_an_expansion_has_moved_stays_in_order() {
+fn a_key_that_an_expansion_has_moved_is_rejected_or_copied_in_two_steps() {
     let node = start_node("");
     node.run("topic create t -p 2");
-    node.run("topic create once followed -p 5");
+    node.run("topic create copy -p 5");
     let lines = |value: usize| {
         let line = |key| format!("{{\"timestamp\":{value},\"key\":\"k{key}\",\"value\":\"{value}\"}}\n");
         (0..100).map(line).collect::<String>()
@@ -54,22 +54,19 @@ fn a_key_that_an_expansion_has_moved_stays_in_order() {
     send(&node, "produce t --json", &(0..10).map(lines).collect::<String>());
     node.run("topic alter t --partitions 3");
     send(&node, "produce t --json", &(10..20).map(lines).collect::<String>());
-    let copy = "--repartition -X max.poll.records=7 -X max.partition.fetch.bytes=2000";
-    node.run(&format!("copy t once {copy} --group g -n 1234"));
-    node.run(&format!("copy t once {copy} --group g"));
-    node.run(&format!("copy t followed {copy} --follow -n 2000"));
-    for topic in ["once", "followed"] {
-        let mut values = BTreeMap::<String, Vec<i64>>::new();
-        for record in read_records(&node, topic) {
-            let timestamps = values.entry(record["key"].to_string()).or_default();
-            timestamps.extend(record["timestamp"].as_i64());
-        }
-        assert_eq!(values.len(), 100);
-        assert!(
-            values.values().all(|found| found.iter().copied().eq(0..20)),
-            "{values:?}"
-        );
+    check_failure(&node, "copy t copy --repartition --dry-run", "", "--ignore-key-order");
+    node.run("copy t copy --repartition --group g --until 1970-01-01T00:00:00.010Z --ignore-key-order");
+    node.run("copy t copy --repartition --group g");
+    let mut values = BTreeMap::<String, Vec<i64>>::new();
+    for record in read_records(&node, "copy") {
+        let timestamps = values.entry(record["key"].to_string()).or_default();
+        timestamps.extend(record["timestamp"].as_i64());
     }
+    assert_eq!(values.len(), 100);
+    assert!(
+        values.values().all(|found| found.iter().copied().eq(0..20)),
+        "{values:?}"
+    );
 }
 
 #[test]
@@ -179,6 +176,13 @@ fn an_empty_registry_receives_no_foreign_schema_id() {
     let line = format!("copy t t --to-bootstrap-server {}", target.node().broker());
     check_failure(&source, &line, "", "the source's registry is unknown");
     source.run(&format!("{line} --value-format text"));
+    // The broker that serves this topic may be down.
+    source.run("topic create _schemas");
+    let printed = combined_output(&execute(&source, "produce t", "a"), true);
+    assert!(
+        printed.contains("WARN Cannot check whether topic t has a schema"),
+        "{printed}"
+    );
 }
 
 #[test]

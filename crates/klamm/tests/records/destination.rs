@@ -40,7 +40,9 @@ fn a_copy_does_not_trust_the_partitioner_of_its_source() {
     send(&node, "produce t --key-separator : --partition 1", &keyed_lines(0..100));
     check_failure(&node, "copy t hashed", "", BOTH_OPTIONS);
     check(&node, "consume hashed -e", "");
-    node.run("copy t hashed --repartition");
+    check_failure(&node, "copy t hashed --repartition", "", "--ignore-key-order");
+    check(&node, "consume hashed -e", "");
+    node.run("copy t hashed --repartition --ignore-key-order");
     node.run("copy hashed again");
     check_partitioned_by_key(&node, "again", 3);
     node.run("copy t kept --keep-partitions");

@@ -73,7 +73,7 @@ pub(crate) async fn submit(
 }
 
 /// Rejects unedited bytes that the deserializers of another topic could not read. Like `klamm produce`, it accepts them if the
-/// registry cannot be queried.
+/// visitor may not read the subject.
 pub(super) async fn check_schema(
     cluster: &Cluster,
     visitor: &Visitor,
@@ -89,20 +89,23 @@ pub(super) async fn check_schema(
     let header = headers.iter().rfind(|(name, _)| name == part.header_name());
     let envelope = Envelope::parse(header.and_then(|(_, value)| value.as_deref()), bytes);
     let fits = async {
-        client.versions(&subject).await?;
+        match client.versions(&subject).await {
+            Err(error) if !error.is_unavailable() => return Ok(true),
+            versions => versions?,
+        };
         let Some(envelope) = envelope else { return Ok(false) };
         match client.versions_with(envelope.id, &subject).await {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
             versions => Ok(versions?.iter().any(|version| version.subject == subject)),
         }
     };
-    match query(visitor, "check the destination's schema", fits).await {
-        Ok(false) => Err(Failure::invalid(format!(
-            "The {part} has no schema of the subject {subject}. To encode it, enter that subject in the form. To send the \
-             bytes unchanged, use klamm copy with --{part}-format text."
-        ))),
-        _ => Ok(()),
+    if query(visitor, "check the destination's schema", fits).await? {
+        return Ok(());
     }
+    Err(Failure::invalid(format!(
+        "The {part} has no schema of the subject {subject}. To encode it, enter that subject in the form. To send the bytes \
+         unchanged, use klamm copy with --{part}-format text."
+    )))
 }
 
 async fn read(

@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_client::{Client, ConsumedRecord, ConsumerConfig, IsolationLevel, ProducerRecord, StartOffset};
+use klamm_client::{Client, ConsumedRecord, IsolationLevel, ProducerRecord, StartOffset};
 use klamm_io::time;
 use klamm_types::{ErrorCode, TopicPartition};
 
 use super::announce_flush;
 use super::copy_sender::{CopySender, SourceOffset};
 use super::destination::{Destination, ReplayArgs};
-use super::merge::TimestampMerge;
+use super::key_order::KeyOrderCheck;
 use super::printer::{Layout, Printer};
 use super::schema_mapper::SchemaMapper;
 use super::selection::{
@@ -44,6 +44,9 @@ pub(crate) struct CopyArgs {
     follow: bool,
     #[command(flatten)]
     replay: ReplayArgs,
+    /// With --repartition, also copy keys that may be in several partitions, whose order is then unknown
+    #[arg(long, requires = "repartition")]
+    ignore_key_order: bool,
     /// Read and check the records, but send and commit nothing
     #[arg(long)]
     dry_run: bool,
@@ -66,7 +69,7 @@ struct Copier<'a> {
     schemas: SchemaMapper<'a>,
     destination: Destination<'a>,
     sender: &'a CopySender,
-    merge: TimestampMerge,
+    key_order: Option<KeyOrderCheck>,
     selected_count: u64,
     /// Whether a transaction in the selection was open at the start.
     awaits_transaction: bool,
@@ -158,6 +161,7 @@ impl<'a> Copier<'a> {
         if selection.topic == args.destination && is_same_topic(&selection.topic, session, target).await? {
             bail!("The source and the destination are the same topic. For another cluster, add --to-profile.");
         }
+        let checks_order = args.replay.repartition && !args.ignore_key_order;
         let schemas = SchemaMapper::new(selection, session, &args.destination, target, terminal);
         Ok(Self {
             args,
@@ -167,7 +171,7 @@ impl<'a> Copier<'a> {
             filter: Printer::new(session, selection.formats.formats(), filter, Layout::Nothing, terminal),
             destination,
             sender,
-            merge: TimestampMerge::default(),
+            key_order: checks_order.then(|| KeyOrderCheck::new(source_partition_count)),
             selected_count: 0,
             awaits_transaction: false,
         })
@@ -215,9 +219,6 @@ impl<'a> Copier<'a> {
             let ends = ranges.iter().map(|(partition, range)| (partition.clone(), range.end));
             config.end_offsets = Some(Arc::new(ends.collect()));
         }
-        if self.args.replay.repartition && ranges.len() > 1 {
-            self.start_merge(client, &ranges, &mut config).await?;
-        }
         let mut source = RecordSource::for_partitions(client, config);
         source.require_topic(&selection.topic);
         for (partition, range) in &ranges {
@@ -231,19 +232,6 @@ impl<'a> Copier<'a> {
             });
         }
         Ok((source, ranges))
-    }
-
-    async fn start_merge(&mut self, client: &Client, ranges: &Ranges, config: &mut ConsumerConfig) -> Outcome {
-        let ends = match &config.end_offsets {
-            Some(ends) => BTreeMap::clone(ends),
-            // With `--follow`, an open transaction must not stop the other partitions.
-            None => list_ends(client, ranges, config.isolation).await?,
-        };
-        self.merge = TimestampMerge::new(ends);
-        // The consumer holds one fetch of every partition.
-        let share = i32::try_from(MERGED_BYTES_MAX / ranges.len()).unwrap_or(i32::MAX);
-        config.partition_bytes_max = config.partition_bytes_max.min(share.max(FETCH_BYTES_MIN));
-        Ok(())
     }
 
     /// Returns the first offsets of the selection. The other partitions start with their oldest record.
@@ -291,23 +279,17 @@ impl<'a> Copier<'a> {
         let mut bar = (!self.args.follow).then(|| ProgressBar::new("offsets", total.sum(), terminal));
         let count_max = self.args.selection.max_messages.unwrap_or(u64::MAX);
         while self.selected_count < count_max {
-            let awaited = self.merge.awaited();
-            let is_merging = awaited.is_some();
-            source.restrict(awaited);
             let records = if self.args.follow {
-                Some(source.poll(COMMIT_INTERVAL).await?)
+                source.poll(COMMIT_INTERVAL).await?
+            } else if let Some(records) = self.read_next(source, ranges).await? {
+                records
             } else {
-                self.read_next(source, ranges).await?
-            };
-            if records.is_none() && !is_merging {
                 // The last offsets can be transaction markers.
                 for (partition, range) in ranges {
                     self.sender.advance(partition.partition.0, range.end.max(range.start));
                 }
                 break;
-            }
-            let positions = source.positions();
-            let records = self.merge.add(records.unwrap_or_default(), &positions);
+            };
             let read_count = records.len() as u64;
             if read_count > 0 {
                 self.destination.count_partitions(terminal).await?;
@@ -324,7 +306,7 @@ impl<'a> Copier<'a> {
             self.sender.check_deliveries()?;
             if self.args.follow && self.selected_count < count_max {
                 // A group that stayed before a marker would report a loss after retention has deleted that marker.
-                for (partition, position) in positions.into_iter().filter(|(index, _)| !self.merge.holds(*index)) {
+                for (partition, position) in source.positions() {
                     self.sender.advance(partition, position);
                 }
             }
@@ -410,6 +392,9 @@ impl<'a> Copier<'a> {
                 record.partition
             )
         };
+        if let Some((order, key)) = self.key_order.as_mut().zip(copy.key.as_deref()) {
+            order.check(key, record.partition.partition.0).map_err(reject)?;
+        }
         self.schemas.map(&mut copy).await.map_err(reject)?;
         let inspected = self.destination.inspect(&copy, terminal).await;
         inspected.map_err(|failure| self.target.explain(failure))?;
@@ -492,8 +477,6 @@ async fn is_same_topic(topic: &str, first: &Session, second: &Session) -> Result
 
 /// A kill repeats the records of about this time.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
-const MERGED_BYTES_MAX: usize = 16 << 20;
-const FETCH_BYTES_MIN: i32 = 64 << 10;
 const LAST_COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) const EXAMPLES: &str = "Examples:
   klamm copy orders-dlq orders --repartition --group replay

@@ -48,7 +48,7 @@ impl ReportedGaps {
             findings.notes.truncate(FINDINGS_MAX);
             return Vec::new();
         }
-        let describe = |(id, missing)| format!("Broker {id} {missing}. Replace this replica from one that has them");
+        let describe = |(id, missing)| format!("Broker {id} {missing}. If another replica has them, replace this one");
         findings.problems.extend(reports.iter().map(describe));
         findings.problems.truncate(FINDINGS_MAX);
         reports.keys().copied().collect()

@@ -31,7 +31,7 @@ async fn find_schema_topics(client: &Client) -> Result<Vec<String>, Failure> {
     client.nodes().await?;
     let key = keys::KLAMM_SCHEMA_REGISTRY_TOPIC.name();
     match broker_configs::read(client, &[key]).await {
-        Ok((brokers, _)) => Ok(Vec::from_iter(
+        Ok(brokers) => Ok(Vec::from_iter(
             brokers.into_iter().filter_map(|mut broker| broker.values.remove(key)),
         )),
         Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => Ok(Vec::new()),

@@ -60,7 +60,7 @@ impl Session {
         let locator = self.registry_locator();
         let discovery = locator.discover(Some(&self.admin)).await?;
         if let Discovery::Brokers(brokers) = &discovery
-            && !(brokers.serve_registry() && brokers.may_have_schemas().await?)
+            && !brokers.may_have_schemas().await?
         {
             return Ok(None);
         }

@@ -111,7 +111,7 @@ async fn undo_revocations(
         if !is_withheld && !has_write_grant(&principal, topics, &local) {
             let message = format!(
                 "no revocation of {principal} is known, and no ACL lets it write to these topics here; check the name, or \
-                 grant Write with klamm acls"
+                 grant Write and remove any denial of it with klamm acls"
             );
             add_difference(round, message);
         }
@@ -190,7 +190,7 @@ fn report_missing_writers(
     local: &BTreeSet<Acl>,
     keeps_revocations: bool,
 ) {
-    let message = "no ACL lets a producer write here; grant Write to the topic's producers with klamm acls";
+    let message = "no ACL lets a producer write here; grant Write to the topic's producers, and remove any denial of it, with klamm acls";
     for &topic in topics {
         if !lacks_writer(topic, local) {
             continue;

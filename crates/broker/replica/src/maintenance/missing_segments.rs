@@ -62,6 +62,7 @@ fn describe(name: &TopicPartition, missing: &MissingOffsets) -> MissingSegment {
         partition: name.clone(),
         first_offset: missing.offsets.start.0,
         last_offset: missing.offsets.end.0 - 1,
+        count: missing.count,
         is_file_lost: missing.is_file_lost,
     }
 }

@@ -56,8 +56,6 @@ pub struct PartitionConsumer {
     busy_nodes: BTreeSet<i32>,
     /// The batches of the last response that `poll` has not returned yet.
     fetched: VecDeque<FetchedBatches>,
-    /// The only partitions that are read, or `None` for all.
-    restriction: Option<BTreeSet<TopicPartition>>,
 }
 
 struct CompletedRequest {
@@ -104,7 +102,6 @@ impl PartitionConsumer {
             requests: InFlight::default(),
             busy_nodes: BTreeSet::new(),
             fetched: VecDeque::new(),
-            restriction: None,
         }
     }
 
@@ -128,15 +125,6 @@ impl PartitionConsumer {
         self.is_metadata_stale = true;
     }
 
-    /// Pauses all partitions except these, or resumes all for `None`. A paused partition keeps its buffered records.
-    pub fn restrict(&mut self, partitions: Option<BTreeSet<TopicPartition>>) {
-        self.restriction = partitions;
-    }
-
-    fn is_paused(&self, partition: &TopicPartition) -> bool {
-        self.restriction.as_ref().is_some_and(|only| !only.contains(partition))
-    }
-
     /// Returns the known results of [`Self::position`].
     pub fn positions(&self) -> impl Iterator<Item = (&TopicPartition, i64)> {
         self.positions.keys().filter_map(|tp| Some((tp, self.position(tp)?)))
@@ -155,13 +143,13 @@ impl PartitionConsumer {
         self.positions.get(partition)?.epoch_offset()
     }
 
-    /// Returns whether partitions are assigned and all of them are paused or have reached [`ConsumerConfig::end_offsets`].
+    /// Returns whether partitions are assigned and all of them have reached [`ConsumerConfig::end_offsets`].
     pub fn is_at_end(&self) -> bool {
         !self.positions.is_empty()
             && self
                 .positions
                 .iter()
-                .all(|(tp, position)| self.is_paused(tp) || self.has_reached_end(tp, position))
+                .all(|(tp, position)| self.has_reached_end(tp, position))
     }
 
     fn has_reached_end(&self, tp: &TopicPartition, position: &Position) -> bool {
@@ -216,21 +204,17 @@ impl PartitionConsumer {
         let mut bytes = 0;
         while bytes < POLL_BYTES_MAX
             && records.len() < self.config.poll_records_max
-            && let Some(index) = self
-                .fetched
-                .iter()
-                .position(|batches| !self.is_paused(&batches.partition))
+            && let Some(batches) = self.fetched.front_mut()
         {
-            let batches = &mut self.fetched[index];
             let count = records.len();
             let position = self.positions.get_mut(&batches.partition);
             match position.map_or(Ok(None), |position| {
                 batches.read_batch(position, &self.config, &mut records)
             }) {
                 Ok(Some(size)) => bytes += size,
-                Ok(None) => drop(self.fetched.remove(index)),
+                Ok(None) => drop(self.fetched.pop_front()),
                 Err(error) if count == 0 => {
-                    self.fetched.remove(index);
+                    self.fetched.pop_front();
                     return Err(error);
                 }
                 // The next call reports the corrupt batch, after the records that precede it.
@@ -330,7 +314,7 @@ impl PartitionConsumer {
             };
             let requested = if !position.is_valid_in(leader.epoch) {
                 validations.entry(leader.node)
-            } else if self.is_paused(tp) || self.has_reached_end(tp, position) {
+            } else if self.has_reached_end(tp, position) {
                 continue;
             } else {
                 let follower = position.follower.filter(|(_, expiry)| now < *expiry);

@@ -10,6 +10,8 @@ use crate::error::{DiskContext, Result};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MissingOffsets {
     pub offsets: Range<Offset>,
+    /// The number of missing offsets, including those of later gaps.
+    pub count: i64,
     /// Whether the segment's file has disappeared from the open log, which rules out compaction as the cause.
     pub is_file_lost: bool,
 }
@@ -20,24 +22,30 @@ impl MissingOffsets {
     pub fn find(log: &LogSnapshot) -> Result<Option<Self>> {
         let is_compacted = log.config.is_compact || log.status().cleaned_to.is_some();
         let mut first_gap = None;
+        let mut count = 0;
         for (index, segment) in log.segments.sealed().iter().enumerate() {
             let path = segment.path(&log.dir);
             let is_file_lost = !log.dir.env.disk.exists(&path).disk("check the existence of", &path)?;
             let stored_end = if is_file_lost {
                 segment.base_offset()
-            } else if is_compacted || first_gap.is_some() {
+            } else if is_compacted {
                 continue;
             } else {
                 segment.next_offset(&log.dir)?
             };
             let offsets = stored_end.max(log.log_start_offset())..log.segments.sealed_end_offset(index);
-            let missing = (!offsets.is_empty()).then_some(Self { offsets, is_file_lost });
+            count += (offsets.end.0 - offsets.start.0).max(0);
+            let missing = (!offsets.is_empty()).then_some(Self {
+                offsets,
+                count,
+                is_file_lost,
+            });
             if is_file_lost && missing.is_some() {
                 return Ok(missing);
             }
             first_gap = first_gap.or(missing);
         }
-        Ok(first_gap)
+        Ok(first_gap.map(|gap| Self { count, ..gap }))
     }
 
     /// Returns whether the segment before a gap also lacks records. Only compaction causes that, which the replica may have
