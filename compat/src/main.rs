@@ -41,7 +41,7 @@ use std::process::ExitCode;
 use clap::builder::PossibleValuesParser;
 use clap::{Parser, ValueEnum};
 
-use crate::external_tools::apache_kafka;
+use crate::external_tools::{apache_kafka, previous_klamm};
 use crate::node::Implementation;
 use crate::replication::experiments::{self, ExperimentOptions};
 
@@ -94,6 +94,9 @@ pub(crate) struct Options {
     /// Only print Apache Kafka's message or config definitions, for the fixtures of other crates
     #[arg(long, value_parser = ["messages", "configs"])]
     facts: Option<String>,
+    /// Only build the previous release, and print its commit and the path of its binary
+    #[arg(long)]
+    previous_release: bool,
     /// Only run the network faults, in this directory; the process must have its own network namespace
     #[arg(long, hide = true)]
     network_faults_in: Option<PathBuf>,
@@ -139,6 +142,7 @@ fn main() -> ExitCode {
     }
     let single_task = match &options.network_faults_in {
         Some(directory) => Some(replication::network_faults_inside(directory, options.short)),
+        None if options.previous_release => Some(previous_klamm::print_location()),
         None => experiments::run_requested(&options),
     };
     if let Some(result) = single_task {

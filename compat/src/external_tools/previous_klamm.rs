@@ -10,8 +10,8 @@ use super::install_once;
 use crate::program::Program;
 use crate::{layout, slot};
 
-/// The commit of the previous release, 0.3.0. Update it after each release.
-const COMMIT: &str = "2f21c843bc93cf27f3b3bfec7282c1618ed0695d";
+/// The commit of the previous release, 0.4.0. Update it after each release.
+const COMMIT: &str = "fb91bf1d38139172260d0a24c8cb504a4828e865";
 const BINARY_VARIABLE: &str = "KLAMM_COMPAT_PREVIOUS";
 const BUILD_TIMEOUT: Duration = Duration::from_secs(3600);
 /// The build is not optimized, because that would take far longer than the case that runs it.
@@ -24,6 +24,13 @@ const PROFILE: [&str; 4] = [
 
 pub(crate) fn binary() -> PathBuf {
     std::env::var_os(BINARY_VARIABLE).map_or_else(|| home().join("klamm"), PathBuf::from)
+}
+
+/// Installs the binary, and prints the commit and the binary's path on one line each.
+pub(crate) fn print_location() -> Result<()> {
+    install()?;
+    println!("{COMMIT}\n{}", binary().display());
+    Ok(())
 }
 
 pub(super) fn install() -> Result<()> {
