@@ -44,6 +44,26 @@ pub(crate) fn install_conda_packages(name: &str, packages: &[&str]) -> Result<Pa
     Ok(home)
 }
 
+/// Unpacks Debian packages without their dependencies into the directory `name`, and returns it. An installation would
+/// start their services.
+pub(crate) fn unpack_debian_packages(name: &str, packages: &[&str]) -> Result<PathBuf> {
+    let home = target().join("tools").join(name);
+    install_once(&home, packages, || {
+        let mut download = command::new("apt-get");
+        download.args(["download", "-qq"]).args(packages).current_dir(&home);
+        command::execute(&mut download).context("run `apt-get update` first")?;
+        for entry in fs::read_dir(&home)? {
+            let path = entry?.path();
+            if path.extension().is_some_and(|extension| extension == "deb") {
+                command::execute(command::new("dpkg-deb").arg("--extract").arg(&path).arg(&home))?;
+                fs::remove_file(path)?;
+            }
+        }
+        Ok(())
+    })?;
+    Ok(home)
+}
+
 /// Returns whether Rust's standard library for the target is installed.
 pub(crate) fn has_rust_target(rust_target: &str) -> Result<bool> {
     let libraries = command::output("rustc", &["--print", "target-libdir", "--target", rust_target])?;

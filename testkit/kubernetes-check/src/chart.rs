@@ -7,10 +7,11 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
 use super::certificates::Certificate;
-use super::control_plane::{ControlPlane, curl};
-use super::helm::{deploy, helm, sync};
-use super::kubelet::Kubelet;
-use super::pod::{HOST_IP, Stage, claim_directory, items, text};
+use super::control_plane::{ControlPlane, curl, items, text};
+use super::helm::{deploy, helm, sync, wait_for_rollout};
+use super::host::HOST_ADDRESS;
+use super::namespace::Namespace;
+use super::node::ZONE;
 use super::traffic::Client;
 use super::{expect_failure, expect_text};
 use crate::command;
@@ -18,21 +19,21 @@ use crate::command;
 pub(super) fn lint(plane: &ControlPlane) -> Result<()> {
     let chart = plane.programs.chart.display();
     for values in ["", SECURED, LOAD_BALANCER] {
-        let status = helm(plane, &format!("lint --strict {chart} {values}")).status()?;
+        let status = helm(&format!("lint --strict {chart} {values}")).status()?;
         ensure!(status.success(), "`helm lint {values}` failed ({status})");
     }
-    let manifests = command::capture(&mut helm(plane, &format!("template {chart}")))?;
+    let manifests = command::capture(&mut helm(&format!("template {chart}")))?;
     ensure!(
         manifests.matches("publishNotReadyAddresses: true").count() == 1,
         "only the headless Service may publish pods that are not ready"
     );
     let dedicated = format!("template {chart} --set controllers.dedicated=true -s templates/statefulsets.yaml");
-    let pools = command::capture(&mut helm(plane, &dedicated))?;
+    let pools = command::capture(&mut helm(&dedicated))?;
     ensure!(
         pools.matches("default.replication.factor=3").count() == 1,
         "only the controllers may have the chart's default.replication.factor"
     );
-    let metadata = command::capture(&mut helm(plane, &format!("show chart {chart}")))?;
+    let metadata = command::capture(&mut helm(&format!("show chart {chart}")))?;
     for field in ["appVersion", "\nversion"] {
         expect_text(&metadata, &format!("{field}: {}\n", env!("CARGO_PKG_VERSION")))?;
     }
@@ -60,7 +61,7 @@ pub(super) fn lint(plane: &ControlPlane) -> Result<()> {
             "needs controllers.persistence.enabled",
         ),
     ] {
-        let rendered = command::capture(&mut helm(plane, &format!("template {chart} --set {values}")));
+        let rendered = command::capture(&mut helm(&format!("template {chart} --set {values}")));
         // Skip the first line of the error, which repeats the command.
         let error = rendered
             .err()
@@ -89,7 +90,7 @@ fn lint_schema_registry(plane: &ControlPlane) -> Result<()> {
             "template {} {values} -s templates/{template}.yaml",
             plane.programs.chart.display()
         );
-        let found = command::capture(&mut helm(plane, &arguments))?.matches(text).count();
+        let found = command::capture(&mut helm(&arguments))?.matches(text).count();
         ensure!(found == count, "`helm {arguments}` has `{text}` {found} times");
     }
     Ok(())
@@ -97,45 +98,47 @@ fn lint_schema_registry(plane: &ControlPlane) -> Result<()> {
 
 pub(super) fn default_values(plane: &ControlPlane) -> Result<()> {
     const CHANGE: &str = r"--set config.log\.retention\.hours=24";
-    let kubelet = &mut Kubelet::new(plane, "default-values")?;
-    deploy(kubelet, "")?;
-    let client = Client::new(kubelet, "client", &bootstrap(kubelet, 3), "")?;
+    let namespace = &mut Namespace::create(plane, "default-values")?;
+    deploy(namespace, "")?;
+    let client = Client::new(namespace, "client", &bootstrap(namespace), "")?;
     expect_members(&client.status()?, &[0, 1, 2], &[0, 1, 2])?;
-    expect_endpoints(kubelet, "klamm", 3)?;
+    expect_endpoints(namespace, "klamm", 3)?;
     let budget = plane.get("/apis/policy/v1/namespaces/default-values/poddisruptionbudgets/klamm-broker")?;
     ensure!(budget["status"]["desiredHealthy"] == 2, "{budget}");
 
-    client.produce_during(kubelet, "rolling-update", |kubelet| deploy(kubelet, CHANGE))?;
-    expect_rolling_order(kubelet, "broker")?;
+    client.produce_during(namespace, "rolling-update", |namespace| deploy(namespace, CHANGE))?;
+    expect_rolling_order(namespace, "broker")?;
     let configs = client.run("configs --describe --all --broker 0")?;
     expect_text(&configs, " log.retention.hours=24 ")?;
 
-    client.produce_during(kubelet, "two-deletions", delete_pod_while_another_is_down)?;
-    client.produce_during(kubelet, "lost-volume", |kubelet| replace_volume(kubelet, &client))?;
+    client.produce_during(namespace, "two-deletions", delete_pod_while_another_is_down)?;
+    client.produce_during(namespace, "lost-volume", |namespace| replace_volume(namespace, &client))?;
     for (options, expected) in [
         ("--set controllers.dedicated=true", "a rolling update cannot change it"),
         ("--set controllers.replicas=1", "removes controllers"),
     ] {
-        expect_failure(deploy(kubelet, options), expected)?;
+        expect_failure(deploy(namespace, options), expected)?;
     }
     Ok(())
 }
 
 /// A pod that is deleted while another is down must keep running until the other is back in sync.
-fn delete_pod_while_another_is_down(kubelet: &mut Kubelet<'_>) -> Result<()> {
-    kubelet.stop("klamm-broker-0")?;
-    kubelet.plane.delete(&kubelet.path("pods/klamm-broker-2"))?;
+fn delete_pod_while_another_is_down(namespace: &mut Namespace<'_>) -> Result<()> {
+    namespace.block("klamm-broker-0")?;
+    namespace.delete("klamm-broker-0")?;
+    namespace.plane.delete(&namespace.path("pods/klamm-broker-2"))?;
     let until = Instant::now() + Duration::from_secs(15);
-    kubelet.wait_for("the preStop hook to wait", |_| Ok(Instant::now() > until))?;
-    let is_waiting = matches!(kubelet.pod("klamm-broker-2")?.stage, Stage::PreStop(_));
+    namespace.wait_for("the preStop hook to wait", |_| Ok(Instant::now() > until))?;
+    let pod = namespace.pod("klamm-broker-2")?;
+    let is_waiting = pod.is_deleted() && !pod.output().contains("Beginning controlled shutdown");
     ensure!(is_waiting, "a second node stopped while the first was down");
-    kubelet.blocked.clear();
-    kubelet.wait_for_ready(3)
+    namespace.unblock("klamm-broker-0")?;
+    wait_for_rollout(namespace)
 }
 
 /// A controller that has lost its volume must rejoin the quorum with a new directory ID, even if it may still found one.
-fn replace_volume(kubelet: &mut Kubelet<'_>, client: &Client) -> Result<()> {
-    let volume = claim_directory(kubelet.namespace, "data-klamm-broker-0").join("log");
+fn replace_volume(namespace: &mut Namespace<'_>, client: &Client) -> Result<()> {
+    let volume = namespace.volume_directory("klamm-broker-0").join("log");
     let directory_id = || {
         let properties = fs::read_to_string(volume.join("meta.properties"))?;
         let id = properties.lines().find_map(|line| line.strip_prefix("directory.id="));
@@ -143,15 +146,13 @@ fn replace_volume(kubelet: &mut Kubelet<'_>, client: &Client) -> Result<()> {
     };
     let old_id = directory_id()?;
     deploy(
-        kubelet,
+        namespace,
         r"--set config.log\.retention\.hours=24 --set controllers.bootstrap=true",
     )?;
-    let is_restarted = kubelet.events.iter().any(|event| event.contains("broker"));
-    ensure!(!is_restarted, "pods were restarted: {:?}", kubelet.events);
-    kubelet.stop("klamm-broker-0")?;
-    fs::remove_dir_all(&volume)?;
-    kubelet.blocked.clear();
-    kubelet.wait_for_ready(3)?;
+    let is_restarted = namespace.pods.events.iter().any(|event| event.contains("broker"));
+    ensure!(!is_restarted, "pods were restarted: {:?}", namespace.pods.events);
+    namespace.replace_volume("klamm-broker-0")?;
+    namespace.wait_for_ready(3)?;
     let new_id = directory_id()?;
     ensure!(new_id != old_id, "the controller has reused its directory ID");
     let quorum = client.run("metadata-quorum describe --status")?;
@@ -162,12 +163,12 @@ fn replace_volume(kubelet: &mut Kubelet<'_>, client: &Client) -> Result<()> {
 }
 
 pub(super) fn scaling(plane: &ControlPlane) -> Result<()> {
-    let kubelet = &mut Kubelet::new(plane, "scaling")?;
-    deploy(kubelet, "")?;
-    let client = Client::new(kubelet, "client", &bootstrap(kubelet, 3), "")?;
-    let scale = |kubelet: &mut Kubelet<'_>, count: i64| {
-        deploy(kubelet, &format!("--set brokers.replicas={count}"))?;
-        expect_no_restart(kubelet)?;
+    let namespace = &mut Namespace::create(plane, "scaling")?;
+    deploy(namespace, "")?;
+    let client = Client::new(namespace, "client", &bootstrap(namespace), "")?;
+    let scale = |namespace: &mut Namespace<'_>, count: i64| {
+        deploy(namespace, &format!("--set brokers.replicas={count}"))?;
+        expect_no_restart(namespace)?;
         let status = client.status()?;
         expect_members(&status, &(0..count).collect::<Vec<_>>(), &[0, 1, 2])?;
         let is_used = |broker: &Value| broker["replicas"].as_u64() > Some(0);
@@ -175,36 +176,36 @@ pub(super) fn scaling(plane: &ControlPlane) -> Result<()> {
         Ok(())
     };
     // The last step reuses the ID and the volume of a decommissioned broker.
-    client.produce_during(kubelet, "scaling", |kubelet| {
-        [5, 3, 4].into_iter().try_for_each(|count| scale(kubelet, count))
+    client.produce_during(namespace, "scaling", |namespace| {
+        [5, 3, 4].into_iter().try_for_each(|count| scale(namespace, count))
     })?;
     // A drain that is impossible must abort the upgrade before any broker stops, even with an outdated count in the values.
     client.run("topics --create --topic wide --partitions 1 --replication-factor 4")?;
     let shrink = "--set brokers.replicas=3 --set scaling.previousBrokers=3";
-    expect_failure(deploy(kubelet, shrink), "pre-upgrade hooks failed")?;
+    expect_failure(deploy(namespace, shrink), "pre-upgrade hooks failed")?;
     expect_members(&client.status()?, &[0, 1, 2, 3], &[0, 1, 2])
 }
 
 /// The values that remain after a shrink must install a new cluster, and must still drain a broker that exists.
 pub(super) fn argo_cd(plane: &ControlPlane) -> Result<()> {
-    let kubelet = &mut Kubelet::new(plane, "argo-cd")?;
+    let namespace = &mut Namespace::create(plane, "argo-cd")?;
     let options = |count: usize| format!("--set scaling.previousBrokers=4,brokers.replicas={count}");
     for count in [3, 3, 4] {
-        sync(kubelet, &options(count))?;
+        sync(namespace, &options(count))?;
     }
-    let client = Client::new(kubelet, "client", &bootstrap(kubelet, 3), "")?;
+    let client = Client::new(namespace, "client", &bootstrap(namespace), "")?;
     client.run("topics --create --topic single --replica-assignment 3 --config min.insync.replicas=1")?;
-    client.produce_during(kubelet, "shrink", |kubelet| sync(kubelet, &options(3)))?;
+    client.produce_during(namespace, "shrink", |namespace| sync(namespace, &options(3)))?;
     expect_members(&client.status()?, &[0, 1, 2], &[0, 1, 2])
 }
 
 /// A changed volume must be rejected with the name of its value. Replacing the StatefulSet must restart no pod, and must
 /// still drain a broker that the same upgrade removes.
 pub(super) fn volume_expansion(plane: &ControlPlane) -> Result<()> {
-    let kubelet = &mut Kubelet::new(plane, "volumes")?;
+    let namespace = &mut Namespace::create(plane, "volumes")?;
     let options = |value: &str| format!("--set brokers.replicas=4,brokers.persistence.{value}");
     for value in ["size=20Gi", "size=20480Mi"] {
-        deploy(kubelet, &options(value))?;
+        deploy(namespace, &options(value))?;
     }
     for (value, expected) in [
         ("size=40Gi", "delete statefulset klamm-broker --cascade=orphan"),
@@ -212,118 +213,96 @@ pub(super) fn volume_expansion(plane: &ControlPlane) -> Result<()> {
         ("storageClass=fast", "brokers.persistence.storageClass is"),
         ("enabled=false", "brokers.persistence.enabled is true"),
     ] {
-        expect_failure(deploy(kubelet, &options(value)), expected)?;
+        expect_failure(deploy(namespace, &options(value)), expected)?;
     }
     // Only Argo CD needs the hooks that protect the claims.
-    expect_failure(plane.get(&kubelet.path("serviceaccounts/klamm-claims")), "NotFound")?;
-    orphan_pods(kubelet, "klamm-broker")?;
+    expect_failure(plane.get(&namespace.path("serviceaccounts/klamm-claims")), "NotFound")?;
+    orphan_pods(namespace, "klamm-broker")?;
     let forbidden = options("size=40Gi,controllers.dedicated=true");
-    expect_failure(deploy(kubelet, &forbidden), "a rolling update cannot change it")?;
-    deploy(kubelet, &options("size=40Gi,brokers.replicas=3"))?;
-    expect_no_restart(kubelet)?;
-    let is_drained = kubelet
+    expect_failure(deploy(namespace, &forbidden), "a rolling update cannot change it")?;
+    deploy(namespace, &options("size=40Gi,brokers.replicas=3"))?;
+    expect_no_restart(namespace)?;
+    let is_drained = namespace
+        .pods
         .events
         .iter()
         .any(|event| event.starts_with("succeeded klamm-drain"));
-    ensure!(is_drained, "the removed broker was not drained: {:?}", kubelet.events);
+    ensure!(
+        is_drained,
+        "the removed broker was not drained: {:?}",
+        namespace.pods.events
+    );
     let set = plane.get("/apis/apps/v1/namespaces/volumes/statefulsets/klamm-broker")?;
     expect_text(&set["spec"]["volumeClaimTemplates"].to_string(), "40Gi")
 }
 
-/// Deletes a StatefulSet as `--cascade=orphan` does. This control plane has no garbage collector to remove the references.
-pub(super) fn orphan_pods(kubelet: &Kubelet<'_>, set: &str) -> Result<()> {
-    let plane = kubelet.plane;
-    let apps = format!("/apis/apps/v1/namespaces/{}", kubelet.namespace);
-    plane.delete(&format!("{apps}/statefulsets/{set}"))?;
-    for path in [kubelet.path("pods"), format!("{apps}/controllerrevisions")] {
-        let list = plane.get(&path)?;
-        let names = items(&list["items"]).map(|object| text(&object["metadata"]["name"]));
-        for name in names.filter(|name| name.starts_with(set)) {
-            plane.patch(
-                &format!("{path}/{name}"),
-                &json!({"metadata": {"ownerReferences": null}}),
-            )?;
-        }
-    }
-    Ok(())
+pub(super) fn orphan_pods(namespace: &Namespace<'_>, set: &str) -> Result<()> {
+    namespace
+        .kubectl(&format!("delete statefulset {set} --cascade=orphan --timeout=2m"))
+        .map(drop)
 }
 
 /// Checks that the last Helm command restarted none of the first three brokers.
-pub(super) fn expect_no_restart(kubelet: &Kubelet<'_>) -> Result<()> {
-    let is_restarted = |index| kubelet.events.contains(&format!("deleted klamm-broker-{index}"));
-    ensure!(!(0..3).any(is_restarted), "pods were restarted: {:?}", kubelet.events);
+pub(super) fn expect_no_restart(namespace: &Namespace<'_>) -> Result<()> {
+    let is_restarted = |index| namespace.pods.events.contains(&format!("deleted klamm-broker-{index}"));
+    ensure!(
+        !(0..3).any(is_restarted),
+        "pods were restarted: {:?}",
+        namespace.pods.events
+    );
     Ok(())
 }
 
 pub(super) fn secured(plane: &ControlPlane) -> Result<()> {
     const PASSWORD: &str = r#"ä "b",[c]=\ ${d}&"#;
-    let kubelet = &mut Kubelet::new(plane, "secured")?;
+    let namespace = &mut Namespace::create(plane, "secured")?;
     let authority = Certificate::authority("secured-ca")?;
     for name in ["tls", "external-tls"] {
-        set_tls_secret(kubelet, &authority, name, name)?;
+        set_tls_secret(namespace, &authority, name, name)?;
     }
     let users = json!({"admin": format!("{PASSWORD}\r\n"), "shop.eu-1": "secret"});
     plane.set_secret("secured", "users", &users)?;
     plane.set_secret("secured", "node-users", &json!({ "node": PASSWORD }))?;
-    deploy(kubelet, SECURED)?;
-    let connect = |kubelet: &Kubelet<'_>, mechanism: &str, user: &str, password: &str| {
-        let module = if mechanism == "PLAIN" {
-            "plain.Plain"
-        } else {
-            "scram.Scram"
-        };
-        let jaas = format!(
-            "org.apache.kafka.common.security.{module}LoginModule required username={user:?} password={password:?};"
-        );
-        let properties = format!(
-            "security.protocol=SASL_SSL\n{}sasl.mechanism={mechanism}\nsasl.jaas.config={}",
-            authority.trust_properties(),
-            jaas.replace('\\', r"\\")
-        );
-        Client::new(
-            kubelet,
-            &format!("{user}-{mechanism}"),
-            &bootstrap(kubelet, 3),
-            &properties,
-        )
-    };
+    // There is only one Kubernetes node.
+    let values = format!("{SECURED} --set controllers.antiAffinity=soft");
+    deploy(namespace, &values)?;
+    let connect = |mechanism, user, password| Client::with_sasl(namespace, &authority, mechanism, user, password);
     for mechanism in ["PLAIN", "SCRAM-SHA-256"] {
-        connect(kubelet, mechanism, "admin", PASSWORD)?.run("topics --list")?;
-        let node = connect(kubelet, mechanism, "node", PASSWORD)?;
+        connect(mechanism, "admin", PASSWORD)?.run("topics --list")?;
+        let node = connect(mechanism, "node", PASSWORD)?;
         expect_failure(node.run("status"), "uthentication failed")?;
     }
-    let shop = connect(kubelet, "PLAIN", "shop.eu-1", "secret")?;
+    let shop = connect("PLAIN", "shop.eu-1", "secret")?;
     expect_failure(shop.run("acls --list"), "uthoriz")?;
-    let admin = connect(kubelet, "SCRAM-SHA-512", "admin", PASSWORD)?;
+    let admin = connect("SCRAM-SHA-512", "admin", PASSWORD)?;
     let status = admin.status()?;
     expect_members(&status, &[0, 1, 2], &[1000, 1001, 1002])?;
-    ensure!(status["brokers"][2]["rack"] == "zone-2", "{status}");
+    ensure!(status["brokers"][2]["rack"] == ZONE, "{status}");
     let configs = admin.run("configs --describe --all --broker 1")?;
-    expect_text(&configs, &format!("EXTERNAL://{HOST_IP}:31101"))?;
+    expect_text(&configs, &format!("EXTERNAL://{HOST_ADDRESS}:31101"))?;
     expect_text(&configs, " log.segment.bytes=536870912 ")?;
-    let service = plane.get(&kubelet.path("services/klamm-external-1"))?;
+    let service = plane.get(&namespace.path("services/klamm-external-1"))?;
     ensure!(service["spec"]["ports"][0]["nodePort"] == 31101, "{service}");
-    expect_endpoints(kubelet, "klamm-external-1", 1)?;
-    expect_monitoring(kubelet)?;
-    expect_schema_registry(kubelet, &authority, PASSWORD)?;
-    renew_certificate(kubelet, &authority)?;
+    let node_port = format!("{HOST_ADDRESS}:31101");
+    expect_text(&fetch_certificate(&node_port)?, "subject=CN=external-tls")?;
+    expect_endpoints(namespace, "klamm-external-1", 1)?;
+    expect_monitoring(namespace)?;
+    expect_schema_registry(namespace, &authority, PASSWORD)?;
+    renew_certificate(namespace, &authority)?;
     // Escaping leaves this part of the password unchanged.
-    kubelet.expect_not_logged(&["PRIVATE KEY", ",[c]"])?;
+    namespace.expect_not_logged(&["PRIVATE KEY", ",[c]"])?;
 
     let upgrade =
-        format!("{SECURED} --set brokers.podAnnotations.revision=b --set controllers.podAnnotations.revision=b");
-    admin.produce_during(kubelet, "rolling-update", |kubelet| deploy(kubelet, &upgrade))?;
-    expect_rolling_order(kubelet, "broker")?;
-    expect_rolling_order(kubelet, "controller")
+        format!("{values} --set brokers.podAnnotations.revision=b --set controllers.podAnnotations.revision=b");
+    admin.produce_during(namespace, "rolling-update", |namespace| deploy(namespace, &upgrade))?;
+    expect_rolling_order(namespace, "broker")?;
+    expect_rolling_order(namespace, "controller")
 }
 
 /// A schema that a client's user registers on one broker is served by another, but not to the nodes' user.
-fn expect_schema_registry(kubelet: &Kubelet<'_>, authority: &Certificate, password: &str) -> Result<()> {
+fn expect_schema_registry(namespace: &Namespace<'_>, authority: &Certificate, password: &str) -> Result<()> {
     let request = |broker: usize, user: &str, options: &[&str]| {
-        let host = format!(
-            "klamm-broker-{broker}.klamm-nodes.{}.svc.cluster.local",
-            kubelet.namespace
-        );
+        let host = format!("klamm-broker-{broker}.klamm-nodes.{}.svc.cluster.local", namespace.name);
         let mut curl = curl(&format!("https://{host}:8081/subjects/orders-value/versions"));
         curl.arg("--cacert").arg(&authority.certificate);
         command::capture(curl.args(["--user", &format!("{user}:{password}")]).args(options))
@@ -338,30 +317,36 @@ fn expect_schema_registry(kubelet: &Kubelet<'_>, authority: &Certificate, passwo
 }
 
 /// A renewed certificate must be served without a restart, even if its subject has changed.
-fn renew_certificate(kubelet: &mut Kubelet<'_>, authority: &Certificate) -> Result<()> {
-    set_tls_secret(kubelet, authority, "tls", "renewed")?;
-    kubelet.pod("klamm-broker-0")?.update_volumes(kubelet.plane)?;
-    let subject = |kubelet: &Kubelet<'_>, port: u16| {
-        let address = format!("{}:{port}", kubelet.pod("klamm-broker-0")?.sandbox.address);
-        command::output("openssl", &["s_client", "-nameopt", "RFC2253", "-connect", &address])
-    };
-    kubelet.wait_for("the renewed certificate", |kubelet| {
-        Ok(subject(kubelet, 9092)?.contains("subject=CN=renewed"))
+fn renew_certificate(namespace: &mut Namespace<'_>, authority: &Certificate) -> Result<()> {
+    set_tls_secret(namespace, authority, "tls", "renewed")?;
+    let address = namespace.pod("klamm-broker-0")?.address().to_owned();
+    namespace.wait_for("the renewed certificate", |_| {
+        Ok(fetch_certificate(&format!("{address}:9092"))?.contains("subject=CN=renewed"))
     })?;
-    expect_text(&subject(kubelet, 9095)?, "subject=CN=external-tls")
+    expect_text(
+        &fetch_certificate(&format!("{address}:9095"))?,
+        "subject=CN=external-tls",
+    )
+}
+
+fn fetch_certificate(address: &str) -> Result<String> {
+    command::output("openssl", &["s_client", "-nameopt", "RFC2253", "-connect", address])
 }
 
 pub(super) fn load_balancer(plane: &ControlPlane) -> Result<()> {
-    let kubelet = &mut Kubelet::new(plane, "load-balancer")?;
+    let namespace = &mut Namespace::create(plane, "load-balancer")?;
     let authority = Certificate::authority("load-balancer-ca")?;
-    set_tls_secret(kubelet, &authority, "tls", "tls")?;
-    deploy(kubelet, LOAD_BALANCER)?;
+    set_tls_secret(namespace, &authority, "tls", "tls")?;
+    deploy(namespace, LOAD_BALANCER)?;
     let properties = format!("security.protocol=SSL\n{}", authority.trust_properties());
-    let client = Client::new(kubelet, "client", &bootstrap(kubelet, 1), &properties)?;
+    let client = Client::new(namespace, "client", &bootstrap(namespace), &properties)?;
     expect_members(&client.status()?, &[0], &[0])?;
-    client.produce_during(kubelet, "single", |_| Ok(()))?;
-    let internal = bootstrap(kubelet, 1).replace("9092", "9094");
-    let without_certificate = Client::new(kubelet, "internal", &internal, &properties)?;
+    client.produce_during(namespace, "single", |_| Ok(()))?;
+    let internal = format!(
+        "--bootstrap-server=klamm-broker-0.klamm-nodes.{}.svc.cluster.local:9094",
+        namespace.name
+    );
+    let without_certificate = Client::new(namespace, "internal", &internal, &properties)?;
     expect_failure(without_certificate.run("status"), "ertificate")?;
     let describe = [
         "/mnt/klamm/chart/admin.sh",
@@ -371,43 +356,44 @@ pub(super) fn load_balancer(plane: &ControlPlane) -> Result<()> {
         "--broker",
         "0",
     ];
-    let configs = kubelet.pod("klamm-broker-0")?.exec(&describe)?;
+    let configs = namespace.exec("klamm-broker-0", &describe)?;
     expect_text(&configs, "EXTERNAL://broker-0.example.com:9095")?;
-    let service = plane.get(&kubelet.path("services/klamm-external-0"))?;
+    let service = plane.get(&namespace.path("services/klamm-external-0"))?;
     expect_text(&service["metadata"]["annotations"].to_string(), "broker-0.example.com")?;
     // The preStop hook must not wait for a replica that a single node can never have. The new pod has an empty volume, so
     // it must found the quorum again.
     deploy(
-        kubelet,
+        namespace,
         &format!("{LOAD_BALANCER} --set brokers.podAnnotations.revision=b"),
     )?;
     expect_members(&client.status()?, &[0], &[0])
 }
 
 /// Stores a new certificate in a Secret. Its key is in PKCS #1 format, which is cert-manager's default.
-fn set_tls_secret(kubelet: &Kubelet<'_>, authority: &Certificate, secret: &str, common_name: &str) -> Result<()> {
-    let names = format!("DNS:*.klamm-nodes.{}.svc.cluster.local", kubelet.namespace);
-    let identity = authority.issue(common_name, &format!("/CN={common_name}"), &names)?;
+pub(super) fn set_tls_secret(
+    namespace: &Namespace<'_>,
+    authority: &Certificate,
+    secret: &str,
+    common_name: &str,
+) -> Result<()> {
+    let names = format!(
+        "DNS:*.klamm-nodes.{0}.svc.cluster.local,DNS:klamm.{0}.svc.cluster.local",
+        namespace.name
+    );
+    let file = format!("{}-{common_name}", namespace.name);
+    let identity = authority.issue(&file, &format!("/CN={common_name}"), &names)?;
     let key = command::output(
         "openssl",
         &["rsa", "-traditional", "-in", &identity.key.to_string_lossy()],
     )?;
     let data =
         json!({"tls.crt": identity.certificate_text()?, "tls.key": key, "ca.crt": authority.certificate_text()?});
-    kubelet.plane.set_secret(kubelet.namespace, secret, &data)
+    namespace.plane.set_secret(namespace.name, secret, &data)
 }
 
-pub(super) fn bootstrap(kubelet: &Kubelet<'_>, count: usize) -> String {
-    let address = |index| {
-        format!(
-            "klamm-broker-{index}.klamm-nodes.{}.svc.cluster.local:9092",
-            kubelet.namespace
-        )
-    };
-    format!(
-        "--bootstrap-server={}",
-        (0..count).map(address).collect::<Vec<_>>().join(",")
-    )
+/// Returns the option with which a client connects through the chart's Service.
+pub(super) fn bootstrap(namespace: &Namespace<'_>) -> String {
+    format!("--bootstrap-server=klamm.{}.svc.cluster.local:9092", namespace.name)
 }
 
 pub(super) fn expect_members(status: &Value, brokers: &[i64], voters: &[i64]) -> Result<()> {
@@ -425,45 +411,45 @@ pub(super) fn expect_members(status: &Value, brokers: &[i64], voters: &[i64]) ->
 }
 
 /// Checks that the last rollout replaced each of a pool's three pods only after the previous one was ready again.
-fn expect_rolling_order(kubelet: &Kubelet<'_>, pool: &str) -> Result<()> {
+fn expect_rolling_order(namespace: &Namespace<'_>, pool: &str) -> Result<()> {
     let expected = [2, 1, 0].map(|index| ["deleted", "ready"].map(|event| format!("{event} klamm-{pool}-{index}")));
-    let events = kubelet.events.iter().filter(|event| event.contains(pool));
+    let events = namespace.pods.events.iter().filter(|event| event.contains(pool));
     ensure!(
         events.eq(expected.as_flattened()),
         "unexpected order: {:?}",
-        kubelet.events
+        namespace.pods.events
     );
     Ok(())
 }
 
 /// Waits until Kubernetes has found `count` pods that a Service selects and that have its target port.
-fn expect_endpoints(kubelet: &mut Kubelet<'_>, service: &str, count: usize) -> Result<()> {
+fn expect_endpoints(namespace: &mut Namespace<'_>, service: &str, count: usize) -> Result<()> {
     let path = format!(
         "/apis/discovery.k8s.io/v1/namespaces/{}/endpointslices?labelSelector=kubernetes.io/service-name={service}",
-        kubelet.namespace
+        namespace.name
     );
-    kubelet.wait_for(&format!("the endpoints of {service}"), |kubelet| {
-        let slices = kubelet.plane.get(&path)?;
+    namespace.wait_for(&format!("the endpoints of {service}"), |namespace| {
+        let slices = namespace.plane.get(&path)?;
         let with_port = items(&slices["items"]).filter(|slice| slice["ports"][0]["port"].is_u64());
         Ok(with_port.flat_map(|slice| items(&slice["endpoints"])).count() == count)
     })
 }
 
 /// Follows the ServiceMonitor to its Service and port, as the Prometheus Operator would, and scrapes a controller.
-fn expect_monitoring(kubelet: &Kubelet<'_>) -> Result<()> {
+fn expect_monitoring(namespace: &Namespace<'_>) -> Result<()> {
     let path = format!(
         "/apis/monitoring.coreos.com/v1/namespaces/{}/servicemonitors/klamm",
-        kubelet.namespace
+        namespace.name
     );
-    let monitor = &kubelet.plane.get(&path)?["spec"];
+    let monitor = &namespace.plane.get(&path)?["spec"];
     let labels = monitor["selector"]["matchLabels"].as_object().into_iter().flatten();
     let selector: Vec<String> = labels.map(|(name, value)| format!("{name}={}", text(value))).collect();
-    let services = (kubelet.plane).get(&kubelet.path(&format!("services?labelSelector={}", selector.join(","))))?;
+    let services = (namespace.plane).get(&namespace.path(&format!("services?labelSelector={}", selector.join(","))))?;
     ensure!(items(&services["items"]).count() == 1, "{services}");
     let endpoint = &monitor["endpoints"][0];
     let port = items(&services["items"][0]["spec"]["ports"]).find(|port| port["name"] == endpoint["port"]);
     let port = &port.context("the ServiceMonitor names an unknown port")?["port"];
-    let address = &kubelet.pod("klamm-controller-0")?.sandbox.address;
+    let address = namespace.pod("klamm-controller-0")?.address();
     let metrics = command::capture(&mut curl(&format!(
         "http://{address}:{port}{}",
         text(&endpoint["path"])

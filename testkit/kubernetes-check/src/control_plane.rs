@@ -1,4 +1,4 @@
-//! Runs etcd, kube-apiserver and kube-controller-manager on the loopback interface, and sends requests to the API.
+//! Runs etcd, kube-apiserver, kube-controller-manager and kube-scheduler, and sends requests to the API.
 
 use std::fs;
 use std::process::Command;
@@ -9,13 +9,13 @@ use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 
 use super::certificates::Certificate;
-use super::sandbox::HOST_ADDRESS;
+use super::host::{HOST_ADDRESS, SERVICE_RANGE};
 use super::{Process, Programs, scratch};
 use crate::command;
 
 pub(super) struct ControlPlane {
     pub(super) programs: Programs,
-    pub(super) authority: Certificate,
+    authority: Certificate,
     processes: Vec<Process>,
 }
 
@@ -25,8 +25,11 @@ impl ControlPlane {
             ("helm", "version"),
             ("kube-apiserver", "--version"),
             ("etcd", "--version"),
+            ("containerd", "--version"),
+            ("runc", "--version"),
+            ("coredns", "-version"),
         ] {
-            let version = command::capture(programs.command(name).arg(option))?;
+            let version = command::capture(Command::new(name).arg(option))?;
             eprintln!("{name}: {}", version.lines().next().unwrap_or_default());
         }
         let mut plane = Self {
@@ -37,16 +40,14 @@ impl ControlPlane {
         plane.write_credentials()?;
         plane.spawn("etcd", &format!("--data-dir={} {ETCD}", scratch("etcd").display()))?;
         plane.start_api_server()?;
-        let kubeconfig = scratch("kubeconfig");
-        plane.spawn(
-            "kube-controller-manager",
-            &format!("--kubeconfig={} {CONTROLLER_MANAGER}", kubeconfig.display()),
-        )?;
-        for index in 0..NODE_COUNT {
-            let labels = json!({"topology.kubernetes.io/zone": format!("zone-{index}")});
-            let node = json!({"metadata": {"name": format!("worker-{index}"), "labels": labels}});
-            plane.create("/api/v1/nodes", &node)?;
-        }
+        let client = format!("--kubeconfig={} {SINGLE_INSTANCE}", scratch("kubeconfig").display());
+        plane.spawn("kube-scheduler", &client)?;
+        let arguments = format!(
+            "{client} --root-ca-file={} --flex-volume-plugin-dir={} {CONTROLLER_MANAGER}",
+            plane.authority.certificate.display(),
+            scratch("volume-plugins").display()
+        );
+        plane.spawn("kube-controller-manager", &arguments)?;
         // This definition lets the API server store a ServiceMonitor. It does not have the Prometheus Operator's schema.
         let schema = json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});
         let definition = json!({"metadata": {"name": "servicemonitors.monitoring.coreos.com"}, "spec": {
@@ -61,8 +62,7 @@ impl ControlPlane {
 
     fn write_credentials(&self) -> Result<()> {
         fs::write(scratch("tokens.csv"), format!("{TOKEN},admin,admin,system:masters\n"))?;
-        let cluster =
-            json!({"server": format!("https://{HOST_ADDRESS}"), "certificate-authority": self.authority.certificate});
+        let cluster = json!({"server": format!("https://{HOST_ADDRESS}:6443"), "certificate-authority": self.authority.certificate});
         let kubeconfig = json!({
             "apiVersion": "v1",
             "kind": "Config",
@@ -75,43 +75,39 @@ impl ControlPlane {
     }
 
     fn start_api_server(&mut self) -> Result<()> {
-        let identity = (self.authority).issue("kube-apiserver", "/CN=kube-apiserver", &format!("IP:{HOST_ADDRESS}"))?;
+        let names = format!("IP:{HOST_ADDRESS},IP:{SERVICE_ADDRESS}");
+        let identity = self.authority.issue("kube-apiserver", "/CN=kube-apiserver", &names)?;
         let certificate = identity.certificate.display();
         let key = identity.key.display();
         let tokens = scratch("tokens.csv");
         let arguments = format!(
             "--bind-address={HOST_ADDRESS} --advertise-address={HOST_ADDRESS} --tls-cert-file={certificate} \
              --tls-private-key-file={key} --service-account-key-file={key} --service-account-signing-key-file={key} \
-             --token-auth-file={} {API_SERVER}",
+             --token-auth-file={} --service-cluster-ip-range={SERVICE_RANGE} {API_SERVER}",
             tokens.display()
         );
         self.spawn("kube-apiserver", &arguments)?;
+        self.wait_for_startup("the API server", |plane| plane.request("GET", "/readyz", None).is_ok())
+    }
+
+    /// Waits until `is_started` returns `true`, and fails if any program exits.
+    pub(super) fn wait_for_startup(&mut self, goal: &str, is_started: impl Fn(&Self) -> bool) -> Result<()> {
         let deadline = Instant::now() + START_TIMEOUT;
-        while self.request("GET", "/readyz", None).is_err() {
+        while !is_started(self) {
+            ensure!(Instant::now() < deadline, "{goal} did not start");
             for process in &mut self.processes {
-                let is_starting = process.outcome()?.is_none() && Instant::now() < deadline;
-                ensure!(
-                    is_starting,
-                    "the control plane did not start:\n{}",
-                    process.last_lines()
-                );
+                let is_running = process.outcome()?.is_none();
+                ensure!(is_running, "{goal} did not start:\n{}", process.last_lines());
             }
             sleep(Duration::from_millis(500));
         }
         Ok(())
     }
 
-    fn spawn(&mut self, name: &str, arguments: &str) -> Result<()> {
-        let process = Process::start(name, self.programs.command(name).args(arguments.split_whitespace()))?;
+    pub(super) fn spawn(&mut self, name: &str, arguments: &str) -> Result<()> {
+        let process = Process::start(name, Command::new(name).args(arguments.split_whitespace()))?;
         self.processes.push(process);
         Ok(())
-    }
-
-    /// Creates a namespace that admits only pods which meet the restricted Pod Security Standard.
-    pub(super) fn create_namespace(&self, name: &str) -> Result<()> {
-        let labels = json!({"pod-security.kubernetes.io/enforce": "restricted"});
-        let namespace = json!({"metadata": {"name": name, "labels": labels}});
-        self.create("/api/v1/namespaces", &namespace).map(drop)
     }
 
     /// Creates a Secret, or replaces the given keys of an existing one.
@@ -134,15 +130,28 @@ impl ControlPlane {
         Ok(serde_json::from_str(&self.request("PATCH", path, Some(changes))?)?)
     }
 
-    pub(super) fn delete(&self, path: &str) -> Result<()> {
-        self.request("DELETE", path, None).map(drop)
+    pub(super) fn delete(&self, path: &str) -> Result<Value> {
+        Ok(serde_json::from_str(&self.request("DELETE", path, None)?)?)
+    }
+
+    /// Returns a command that prints a line of JSON for each change to the objects at `path`.
+    pub(super) fn watch(&self, path: &str) -> Command {
+        let mut curl = self.authenticate(&format!("{path}?watch=true&timeoutSeconds=86400"));
+        curl.args(["--no-buffer", "--max-time", "86400"]);
+        curl
+    }
+
+    fn authenticate(&self, path: &str) -> Command {
+        let mut curl = curl(&format!("https://{HOST_ADDRESS}:6443{path}"));
+        curl.args(["--oauth2-bearer", TOKEN, "--cacert"]);
+        curl.arg(&self.authority.certificate);
+        curl
     }
 
     fn request(&self, method: &str, path: &str, body: Option<&Value>) -> Result<String> {
         let content_type = if method == "PATCH" { "merge-patch+json" } else { "json" };
-        let mut curl = curl(&format!("https://{HOST_ADDRESS}{path}"));
-        curl.args(["--request", method, "--oauth2-bearer", TOKEN, "--cacert"]);
-        curl.arg(&self.authority.certificate);
+        let mut curl = self.authenticate(path);
+        curl.args(["--request", method]);
         if let Some(body) = body {
             let header = format!("Content-Type: application/{content_type}");
             curl.args(["--header", &header, "--data-raw", &body.to_string()]);
@@ -169,14 +178,23 @@ pub(super) fn curl(url: &str) -> Command {
     curl
 }
 
-/// The number of Node objects. Node `worker-N` is in `zone-N`.
-pub(super) const NODE_COUNT: usize = 3;
+pub(super) fn items(array: &Value) -> impl Iterator<Item = &Value> {
+    array.as_array().into_iter().flatten()
+}
+
+pub(super) fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+/// The address of the Service `kubernetes`, which is the first in its range.
+const SERVICE_ADDRESS: &str = "10.97.0.1";
 /// The administrator's token. It can be fixed, because no process outside the check's network namespace can connect.
 const TOKEN: &str = "kubernetes-check";
 const ETCD: &str = "--listen-client-urls=http://127.0.0.1:2379 --advertise-client-urls=http://127.0.0.1:2379 \
     --listen-peer-urls=http://127.0.0.1:2380";
-const API_SERVER: &str = "--etcd-servers=http://127.0.0.1:2379 --secure-port=443 --authorization-mode=RBAC \
-    --service-account-issuer=kubernetes-check --service-cluster-ip-range=10.97.0.0/16";
-const CONTROLLER_MANAGER: &str = "--controllers=statefulset,job,disruption,endpointslice,serviceaccount \
-    --leader-elect=false --secure-port=0";
+const API_SERVER: &str = "--etcd-servers=http://127.0.0.1:2379 --authorization-mode=RBAC \
+    --service-account-issuer=kubernetes-check --kubelet-preferred-address-types=InternalIP";
+const SINGLE_INSTANCE: &str = "--leader-elect=false --secure-port=0";
+/// A busy machine must not make the only node unavailable.
+const CONTROLLER_MANAGER: &str = "--node-monitor-grace-period=5m";
 const START_TIMEOUT: Duration = Duration::from_secs(300);

@@ -1,48 +1,50 @@
 //! Runs Helm with the chart, and waits for the rollouts that it starts.
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
 use serde_json::Value;
 
-use super::control_plane::ControlPlane;
-use super::kubelet::Kubelet;
-use super::pod::items;
+use super::control_plane::items;
+use super::namespace::Namespace;
 use super::{Process, command, scratch};
 
 /// Returns a Helm command. `arguments` are separated by spaces.
-pub(super) fn helm(plane: &ControlPlane, arguments: &str) -> Command {
-    let mut helm = plane.programs.command("helm");
-    helm.env("HOME", scratch("home"))
-        .env("KUBECONFIG", scratch("kubeconfig"));
+pub(super) fn helm(arguments: &str) -> Command {
+    let mut helm = Command::new("helm");
     helm.args(arguments.split_whitespace());
     helm
 }
 
 /// Installs or upgrades the release `klamm`, and waits until its hooks have run and all its pods are current and ready.
-pub(super) fn deploy(kubelet: &mut Kubelet<'_>, options: &str) -> Result<()> {
-    apply(kubelet, options)?;
-    wait_for_rollout(kubelet)
+pub(super) fn deploy(namespace: &mut Namespace<'_>, options: &str) -> Result<()> {
+    apply(namespace, options)?;
+    wait_for_rollout(namespace)
 }
 
 /// Installs or upgrades the release `klamm`, and waits only for its hooks.
-pub(super) fn apply(kubelet: &mut Kubelet<'_>, options: &str) -> Result<()> {
-    let namespace = kubelet.namespace;
-    let chart = kubelet.plane.programs.chart.display();
-    let arguments = format!("upgrade --install klamm {chart} --namespace {namespace} --reset-values {options}");
-    run(kubelet, &arguments)
+pub(super) fn apply(namespace: &mut Namespace<'_>, options: &str) -> Result<()> {
+    apply_chart(namespace, &namespace.plane.programs.chart, options)
+}
+
+pub(super) fn apply_chart(namespace: &mut Namespace<'_>, chart: &Path, options: &str) -> Result<()> {
+    let chart = chart.display();
+    let arguments = format!("upgrade --install klamm {chart} --reset-values --timeout=10m {SMALL_REQUESTS} {options}");
+    run(namespace, &arguments)
 }
 
 /// Applies the output of `helm template` by Argo CD's rules: upgrade hooks also run for the first installation, and the
 /// later hooks wait until all objects are healthy.
-pub(super) fn sync(kubelet: &mut Kubelet<'_>, options: &str) -> Result<()> {
-    let source = kubelet.plane.programs.chart.display();
-    let template = format!("template klamm {source} --namespace {} {options}", kubelet.namespace);
-    let manifests = command::capture(&mut helm(kubelet.plane, &template))?
+pub(super) fn sync(namespace: &mut Namespace<'_>, options: &str) -> Result<()> {
+    let source = namespace.plane.programs.chart.display();
+    let name = namespace.name;
+    let template = format!("template klamm {source} --namespace {name} {SMALL_REQUESTS} {options}");
+    let manifests = command::capture(&mut helm(&template))?
         .replace("hook: pre-upgrade", "hook: pre-install,pre-upgrade")
         .replace("hook: post-upgrade", "hook: post-install,post-upgrade");
-    let chart = scratch("rendered");
+    let chart = scratch(&format!("{name}-rendered"));
     fs::create_dir_all(chart.join("templates"))?;
     fs::write(
         chart.join("Chart.yaml"),
@@ -50,24 +52,22 @@ pub(super) fn sync(kubelet: &mut Kubelet<'_>, options: &str) -> Result<()> {
     )?;
     fs::write(chart.join("manifests"), manifests)?;
     fs::write(chart.join("templates/all.yaml"), r#"{{ .Files.Get "manifests" }}"#)?;
-    let arguments = format!(
-        "upgrade --install klamm {} --namespace {} --wait",
-        chart.display(),
-        kubelet.namespace
-    );
-    run(kubelet, &arguments)?;
-    wait_for_rollout(kubelet)
+    run(
+        namespace,
+        &format!("upgrade --install klamm {} --wait", chart.display()),
+    )?;
+    wait_for_rollout(namespace)
 }
 
-/// Runs Helm, and the pods of its hooks.
-pub(super) fn run(kubelet: &mut Kubelet<'_>, arguments: &str) -> Result<()> {
-    eprintln!("$ helm {arguments}");
-    let mut process = Process::start(
-        &format!("{}-helm", kubelet.namespace),
-        &mut helm(kubelet.plane, arguments),
-    )?;
-    kubelet.events.clear();
-    kubelet.wait_for("helm", |_| Ok(process.outcome()?.is_some()))?;
+/// Runs Helm in the namespace. The pods' events start again with each command.
+pub(super) fn run(namespace: &mut Namespace<'_>, arguments: &str) -> Result<()> {
+    namespace.report(&format!("helm {}", arguments.replace(SMALL_REQUESTS, "...")));
+    namespace.pods.update()?;
+    namespace.pods.events.clear();
+    let name = namespace.name;
+    let mut command = helm(&format!("{arguments} --namespace {name}"));
+    let mut process = Process::start(&format!("{name}-helm"), &mut command)?;
+    namespace.wait_for("helm", |_| Ok(process.outcome()?.is_some()))?;
     ensure!(
         process.outcome()? == Some(true),
         "helm failed:\n{}",
@@ -76,12 +76,13 @@ pub(super) fn run(kubelet: &mut Kubelet<'_>, arguments: &str) -> Result<()> {
     Ok(())
 }
 
-pub(super) fn wait_for_rollout(kubelet: &mut Kubelet<'_>) -> Result<()> {
-    let namespace = kubelet.namespace;
-    kubelet.wait_for("the rollout", |kubelet| {
-        let sets = (kubelet.plane).get(&format!("/apis/apps/v1/namespaces/{namespace}/statefulsets"))?;
-        Ok(items(&sets["items"]).all(is_rolled_out))
-    })
+pub(super) fn wait_for_rollout(namespace: &mut Namespace<'_>) -> Result<()> {
+    let path = format!("/apis/apps/v1/namespaces/{}/statefulsets", namespace.name);
+    namespace.wait_for("the rollout", |namespace| {
+        let mut nodes = namespace.pods.current().filter(|pod| pod.is_node());
+        Ok(nodes.all(|pod| pod.is_ready()) && items(&namespace.plane.get(&path)?["items"]).all(is_rolled_out))
+    })?;
+    namespace.expect_no_failed_hook()
 }
 
 fn is_rolled_out(set: &Value) -> bool {
@@ -90,3 +91,7 @@ fn is_rolled_out(set: &Value) -> bool {
     status["observedGeneration"] == set["metadata"]["generation"]
         && counts.iter().all(|count| status[count] == set["spec"]["replicas"])
 }
+
+/// Lets the pods of several clusters fit on a small machine.
+const SMALL_REQUESTS: &str = "--set brokers.resources.requests.cpu=10m,brokers.resources.requests.memory=64Mi \
+    --set controllers.resources.requests.cpu=10m,controllers.resources.requests.memory=64Mi";

@@ -1,8 +1,7 @@
-//! Tests the Helm chart and the Strimzi layer against a real Kubernetes control plane.
+//! Tests the Helm chart and the Strimzi layer on a real Kubernetes cluster with one node.
 //!
-//! etcd, kube-apiserver, kube-controller-manager and Helm are the real programs. [`kubelet`] stands in for the scheduler,
-//! the kubelet and the container runtime. The check runs in its own network, mount and PID namespaces, so it reaches no
-//! other host and leaves no process or mount behind. `cargo xtask kubernetes-check` creates the namespaces.
+//! The check is the first process of its own namespaces, which `cargo xtask kubernetes-check` creates. It therefore reaches no
+//! other host, and leaves no process or mount behind. The caller puts the programs of Kubernetes on the `PATH`.
 
 // The processes under test run in real time, never in the simulator.
 #![allow(clippy::disallowed_methods)]
@@ -12,11 +11,14 @@ mod chart;
 mod command;
 mod control_plane;
 mod helm;
-mod kubelet;
-mod pod;
+mod host;
+mod images;
+mod lifecycle;
+mod namespace;
+mod node;
+mod pod_history;
 mod pruning;
 mod safety;
-mod sandbox;
 mod strimzi;
 mod traffic;
 
@@ -24,13 +26,15 @@ use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::OnceLock;
-use std::time::Instant;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
 
 use self::control_plane::ControlPlane;
+use self::host::LOGS;
 
 #[derive(Parser)]
 struct Arguments {
@@ -46,20 +50,21 @@ struct Arguments {
 /// The programs under test and the programs that test them.
 #[derive(clap::Args)]
 struct Programs {
+    /// Klamm's image, as a tar file.
     #[arg(long)]
-    klamm: PathBuf,
-    /// The root directory whose programs and libraries the chart's pods use.
+    image: PathBuf,
+    /// A directory with the `chart` and `bin/klamm` of the previous release.
     #[arg(long)]
-    system: PathBuf,
+    previous: Option<PathBuf>,
     /// The chart's directory or archive.
     #[arg(long)]
     chart: PathBuf,
     /// The build context of the Strimzi layer.
     #[arg(long)]
     strimzi: PathBuf,
-    /// The directory of Helm, etcd and Kubernetes.
-    #[arg(long = "programs")]
-    directory: PathBuf,
+    /// The directory of the CNI plug-ins.
+    #[arg(long)]
+    cni: PathBuf,
 }
 
 /// A process with its output in a log file. Dropping the value kills the process.
@@ -70,7 +75,9 @@ struct Process {
 
 type Scenario = fn(&ControlPlane) -> Result<()>;
 
+/// The first scenario runs alone.
 const SCENARIOS: &[(&str, Scenario)] = &[
+    (LIFECYCLE, lifecycle::run),
     ("helm lint and invalid values", chart::lint),
     ("chart with default values", chart::default_values),
     ("chart with dedicated controllers, TLS and SASL", chart::secured),
@@ -96,28 +103,23 @@ fn main() -> Result<()> {
         std::process::id() == 1,
         "this program changes mounts and routes; run it with `cargo xtask kubernetes-check`"
     );
-    LOGS.get_or_init(|| logs);
     let is_selected = |name: &str| words.is_empty() || words.iter().any(|word| name.contains(word.as_str()));
     let selected: Vec<_> = SCENARIOS.iter().filter(|(name, _)| is_selected(name)).collect();
     ensure!(!selected.is_empty(), "no scenario matches");
-    sandbox::prepare_host()?;
-    if !programs.chart.is_dir() {
-        // Copy the chart, because the path of the checkout may contain spaces, which separate Helm's arguments here.
-        let copy = scratch("klamm.tgz");
-        fs::copy(&programs.chart, &copy).context("cannot read the packaged chart")?;
-        programs.chart = copy;
+    host::prepare(&logs).context("cannot isolate the check from the host")?;
+    // Copy the charts, because the path of the checkout may contain spaces, which separate Helm's arguments here.
+    for path in std::iter::once(&mut programs.chart).chain(&mut programs.previous) {
+        let copy = disk("").join(path.file_name().unwrap_or_default());
+        fs::create_dir_all(disk(""))?;
+        command::capture(Command::new("cp").arg("--recursive").arg(&*path).arg(&copy))?;
+        *path = copy;
     }
-    let control_plane = ControlPlane::start(programs).context("cannot start the control plane")?;
-    let mut failed = Vec::new();
-    for (name, scenario) in &selected {
-        let start = Instant::now();
-        eprintln!("== {name}");
-        if let Err(error) = scenario(&control_plane) {
-            eprintln!("FAILED: {error:#}");
-            failed.push(*name);
-        }
-        eprintln!("== {name} took {} s", start.elapsed().as_secs());
-    }
+    let mut plane = ControlPlane::start(programs).context("cannot start the control plane")?;
+    node::start(&mut plane).context("cannot start the node")?;
+    let (alone, parallel): (Vec<_>, Vec<_>) = selected.iter().partition(|(name, _)| *name == LIFECYCLE);
+    let failed = [alone, parallel]
+        .map(|scenarios| run_in_parallel(&plane, &scenarios))
+        .concat();
     let passed = selected.len() - failed.len();
     println!(
         "{passed} passed, {} failed, {} skipped",
@@ -128,17 +130,42 @@ fn main() -> Result<()> {
     Ok(())
 }
 
-impl Programs {
-    fn command(&self, name: &str) -> Command {
-        Command::new(self.directory.join(name))
+/// Runs a few scenarios at a time, because they mostly wait. Returns the names of those that failed.
+fn run_in_parallel(plane: &ControlPlane, scenarios: &[&(&'static str, Scenario)]) -> Vec<&'static str> {
+    let next = AtomicUsize::new(0);
+    let work = || {
+        let claimed = std::iter::from_fn(|| scenarios.get(next.fetch_add(1, Ordering::Relaxed)));
+        let failed = claimed.filter(|(name, scenario)| !run_scenario(plane, name, *scenario));
+        Vec::from_iter(failed.map(|(name, _)| *name))
+    };
+    thread::scope(|scope| {
+        let workers = Vec::from_iter((0..PARALLEL_SCENARIOS).map(|_| scope.spawn(work)));
+        while !workers.iter().all(|worker| worker.is_finished()) {
+            pod_history::keep_logs();
+            thread::sleep(Duration::from_millis(200));
+        }
+        let results = workers.into_iter().map(|worker| worker.join());
+        Vec::from_iter(results.flat_map(|result| result.expect("a scenario has panicked")))
+    })
+}
+
+/// Returns whether the scenario has passed.
+fn run_scenario(plane: &ControlPlane, name: &str, scenario: Scenario) -> bool {
+    let start = Instant::now();
+    eprintln!("== {name}");
+    let result = scenario(plane);
+    let seconds = start.elapsed().as_secs();
+    match &result {
+        Ok(()) => eprintln!("== {name} passed in {seconds} s"),
+        Err(error) => eprintln!("== {name} FAILED after {seconds} s: {error:#}"),
     }
+    result.is_ok()
 }
 
 impl Process {
     /// Starts a command with its output in `NAME.log`.
     fn start(name: &str, command: &mut Command) -> Result<Self> {
-        let logs = LOGS.get().context("the log directory is not set")?;
-        let log = logs.join(format!("{name}.log"));
+        let log = Path::new(LOGS).join(format!("{name}.log"));
         let file = File::create(&log)?;
         let child = command
             .stdin(Stdio::null())
@@ -198,5 +225,10 @@ fn scratch(name: &str) -> PathBuf {
     Path::new("/run/check").join(name)
 }
 
-static LOGS: OnceLock<PathBuf> = OnceLock::new();
-const SYSTEM_PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
+/// Returns a path on disk for images, volumes and other large files, which the caller deletes afterwards.
+fn disk(name: &str) -> PathBuf {
+    Path::new(LOGS).join("state").join(name)
+}
+
+const LIFECYCLE: &str = "lifecycle";
+const PARALLEL_SCENARIOS: usize = 4;

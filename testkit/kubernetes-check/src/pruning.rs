@@ -7,11 +7,10 @@ use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 
 use super::chart::{expect_no_restart, orphan_pods};
-use super::control_plane::ControlPlane;
+use super::control_plane::{ControlPlane, items, text};
 use super::expect_failure;
 use super::helm::sync;
-use super::kubelet::Kubelet;
-use super::pod::{items, text};
+use super::namespace::Namespace;
 
 /// The claims of an earlier chart must survive a volume expansion, and all claims the deletion of the application.
 pub(super) fn run(plane: &ControlPlane) -> Result<()> {
@@ -19,32 +18,32 @@ pub(super) fn run(plane: &ControlPlane) -> Result<()> {
         "--set controllers.dedicated=true,controllers.replicas=1,",
         r"brokers.podAnnotations.argocd\.argoproj\.io/sync-options=Validate=false"
     );
-    let kubelet = &mut Kubelet::new(plane, "pruning")?;
+    let namespace = &mut Namespace::create(plane, "pruning")?;
     let unprotected = format!("{VALUES},jobs.protectClaims=false");
-    sync(kubelet, &unprotected)?;
-    orphan_pods(kubelet, "klamm-broker")?;
-    expect_deletions(kubelet, CLAIMS, "Prune=false", 3)?;
-    sync(kubelet, &unprotected)?;
+    sync(namespace, &unprotected)?;
+    orphan_pods(namespace, "klamm-broker")?;
+    expect_deletions(namespace, CLAIMS, "Prune=false", 3)?;
+    sync(namespace, &unprotected)?;
 
     let expanded = format!("{VALUES},brokers.persistence.size=40Gi");
-    expect_failure(sync(kubelet, &expanded), "updates to statefulset spec")?;
-    orphan_pods(kubelet, "klamm-broker")?;
-    expect_deletions(kubelet, CLAIMS, "Prune=false", 0)?;
-    expect_deletions(kubelet, "pods", "Prune=false", 0)?;
-    sync(kubelet, &format!("{expanded},brokers.replicas=4"))?;
-    expect_no_restart(kubelet)?;
+    expect_failure(sync(namespace, &expanded), "updates to statefulset spec")?;
+    orphan_pods(namespace, "klamm-broker")?;
+    expect_deletions(namespace, CLAIMS, "Prune=false", 0)?;
+    expect_deletions(namespace, "pods", "Prune=false", 0)?;
+    sync(namespace, &format!("{expanded},brokers.replicas=4"))?;
+    expect_no_restart(namespace)?;
 
     for name in ["klamm-broker", "klamm-controller"] {
-        orphan_pods(kubelet, name)?;
+        orphan_pods(namespace, name)?;
     }
-    expect_deletions(kubelet, CLAIMS, "Delete=false", 0)?;
-    expect_deletions(kubelet, "pods", "Delete=false", 5)?;
+    expect_deletions(namespace, CLAIMS, "Delete=false", 0)?;
+    expect_deletions(namespace, "pods", "Delete=false", 5)?;
     expect_least_privilege(plane)
 }
 
 /// Counts the objects that Argo CD would delete: they have the application's label, no owner, and not the sync option `option`.
-fn expect_deletions(kubelet: &Kubelet<'_>, resource: &str, option: &str, expected: usize) -> Result<()> {
-    let plane = kubelet.plane;
+fn expect_deletions(namespace: &Namespace<'_>, resource: &str, option: &str, expected: usize) -> Result<()> {
+    let plane = namespace.plane;
     let sets = plane.get("/apis/apps/v1/namespaces/pruning/statefulsets")?;
     let is_deleted = |metadata: &&Value| {
         let prefix = |set: &Value| format!("data-{}-", text(&set["metadata"]["name"]));
@@ -52,7 +51,7 @@ fn expect_deletions(kubelet: &Kubelet<'_>, resource: &str, option: &str, expecte
         let mut options = text(&metadata["annotations"]["argocd.argoproj.io/sync-options"]).split(',');
         metadata["ownerReferences"].is_null() && !has_inferred_owner && !options.any(|found| found.trim() == option)
     };
-    let tracked = plane.get(&kubelet.path(&format!("{resource}?labelSelector=app.kubernetes.io/instance=klamm")))?;
+    let tracked = plane.get(&namespace.path(&format!("{resource}?labelSelector=app.kubernetes.io/instance=klamm")))?;
     let deleted: Vec<&str> = items(&tracked["items"])
         .map(|object| &object["metadata"])
         .filter(is_deleted)

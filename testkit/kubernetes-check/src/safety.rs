@@ -7,45 +7,38 @@ use anyhow::{Result, ensure};
 use super::chart::{bootstrap, expect_members};
 use super::control_plane::ControlPlane;
 use super::helm::{self, apply, deploy, wait_for_rollout};
-use super::kubelet::Kubelet;
-use super::pod::claim_directory;
+use super::namespace::Namespace;
 use super::traffic::Client;
 use super::{expect_failure, expect_text, scratch};
 
 /// Two pods that return with empty volumes must not found a quorum, and the runbook must bring the records back.
 pub(super) fn lost_quorum(plane: &ControlPlane) -> Result<()> {
-    let kubelet = &mut Kubelet::new(plane, "lost-quorum")?;
-    deploy(kubelet, "")?;
-    let client = Client::new(kubelet, "client", &bootstrap(kubelet, 3), "")?;
-    write_records(kubelet, &client)?;
-    PODS.iter().try_for_each(|name| kubelet.crash(name))?;
+    let namespace = &mut Namespace::create(plane, "lost-quorum")?;
+    deploy(namespace, "")?;
+    let client = Client::new(namespace, "client", &bootstrap(namespace), "")?;
+    write_records(namespace, &client)?;
+    PODS.iter().try_for_each(|name| namespace.crash(name))?;
     for name in &PODS[..2] {
-        fs::remove_dir_all(claim_directory(kubelet.namespace, &format!("data-{name}")).join("log"))?;
-        kubelet.blocked.remove(*name);
+        fs::remove_dir_all(namespace.volume_directory(name).join("log"))?;
+        namespace.unblock(name)?;
     }
-    wait_for_output(kubelet, PODS[0], "an empty log: the state of node 2 is unknown")?;
-    kubelet.blocked.clear();
-    wait_for_output(kubelet, PODS[0], "node 2 has metadata")?;
+    wait_for_output(namespace, PODS[0], "an empty log: the state of node 2 is unknown")?;
+    namespace.unblock(PODS[2])?;
+    wait_for_output(namespace, PODS[0], "node 2 has metadata")?;
 
-    apply(kubelet, "--set controllers.recovery=true")?;
+    apply(namespace, "--set controllers.recovery=true")?;
+    namespace.kubectl("delete pod -l app.kubernetes.io/instance=klamm --timeout=2m")?;
     for name in PODS {
-        kubelet.pod(name)?.update_volumes(plane)?;
-        kubelet.stop(name)?;
-        kubelet.blocked.clear();
-        wait_for_output(kubelet, name, "the node does not start")?;
+        wait_for_output(namespace, name, "the node does not start")?;
     }
     for step in [
         "inspect --save /tmp/reports",
         "recover --reports /tmp/reports --lost 0,1 --execute",
     ] {
         let line = format!("klamm quorum {step} --config /tmp/klamm/server.properties");
-        kubelet.pod(PODS[2])?.exec(&Vec::from_iter(line.split(' ')))?;
+        namespace.exec(PODS[2], &Vec::from_iter(line.split(' ')))?;
     }
-    // Skip the hooks, because this kubelet does not update volumes while Helm waits.
-    apply(kubelet, "--no-hooks")?;
-    PODS.iter()
-        .try_for_each(|name| kubelet.pod(name)?.update_volumes(plane))?;
-    kubelet.wait_for_ready(3)?;
+    deploy(namespace, "")?;
     expect_members(&client.status()?, &[0, 1, 2], &[0, 1, 2])?;
     read_records(&client)
 }
@@ -53,33 +46,37 @@ pub(super) fn lost_quorum(plane: &ControlPlane) -> Result<()> {
 /// An invalid value must abort the upgrade. Without the hooks, it must reach only the first pod that is replaced.
 pub(super) fn invalid_property(plane: &ControlPlane) -> Result<()> {
     const INVALID: &str = r"--set config.log\.retention\.hours=7d";
-    let kubelet = &mut Kubelet::new(plane, "invalid-property")?;
-    deploy(kubelet, "")?;
-    expect_failure(apply(kubelet, INVALID), "pre-upgrade hooks failed")?;
+    let namespace = &mut Namespace::create(plane, "invalid-property")?;
+    deploy(namespace, "")?;
+    expect_failure(apply(namespace, INVALID), "pre-upgrade hooks failed")?;
     ensure!(
-        kubelet.pods.values().any(|pod| pod.process.output().contains("7d")),
+        namespace.pods.all().any(|pod| pod.output().contains("7d")),
         "no Job has logged the value"
     );
-    kubelet.blocked.insert(PODS[2].to_owned());
-    apply(kubelet, &format!("{INVALID} --no-hooks"))?;
-    kubelet.wait_for("the update to stall", |kubelet| Ok(!kubelet.pods.contains_key(PODS[2])))?;
-    kubelet.crash(PODS[0])?;
-    kubelet.blocked.remove(PODS[0]);
-    wait_for_output(kubelet, PODS[0], "Kafka Server started")?;
-    helm::run(kubelet, "rollback klamm 1 --namespace invalid-property")?;
-    kubelet.blocked.clear();
-    wait_for_rollout(kubelet)
+    namespace.block(PODS[2])?;
+    apply(namespace, &format!("{INVALID} --no-hooks"))?;
+    namespace.wait_for("the update to stall", |namespace| {
+        Ok(namespace
+            .pod(PODS[2])
+            .is_ok_and(|pod| pod.object["status"]["phase"] == "Pending"))
+    })?;
+    namespace.crash(PODS[0])?;
+    namespace.unblock(PODS[0])?;
+    wait_for_output(namespace, PODS[0], "Kafka Server started")?;
+    helm::run(namespace, "rollback klamm 1")?;
+    namespace.unblock(PODS[2])?;
+    wait_for_rollout(namespace)
 }
 
 /// A cluster that grows to three brokers must become as durable as one that was installed with three.
 pub(super) fn growth(plane: &ControlPlane) -> Result<()> {
     const VALUES: &str = r"--set config.offsets\.topic\.num\.partitions=4";
-    let kubelet = &mut Kubelet::new(plane, "growth")?;
-    deploy(kubelet, &format!("{VALUES} --set brokers.replicas=1"))?;
-    let client = Client::new(kubelet, "client", &bootstrap(kubelet, 1), "")?;
-    write_records(kubelet, &client)?;
+    let namespace = &mut Namespace::create(plane, "growth")?;
+    deploy(namespace, &format!("{VALUES} --set brokers.replicas=1"))?;
+    let client = Client::new(namespace, "client", &bootstrap(namespace), "")?;
+    write_records(namespace, &client)?;
     read_records(&client)?;
-    deploy(kubelet, VALUES)?;
+    deploy(namespace, VALUES)?;
     expect_text(
         &client.run("topics --describe --topic __consumer_offsets")?,
         "ReplicationFactor: 3",
@@ -87,10 +84,10 @@ pub(super) fn growth(plane: &ControlPlane) -> Result<()> {
     client.run("topics --create --topic new")?;
     expect_text(&client.run("topics --describe --topic new")?, "min.insync.replicas=2")?;
     client.run("configs --alter --entity-type brokers --entity-default --add-config min.insync.replicas=1")?;
-    deploy(kubelet, VALUES)?;
+    deploy(namespace, VALUES)?;
     expect_text(&client.run("topics --describe --topic new")?, "min.insync.replicas=1")?;
-    apply(kubelet, &format!(r"{VALUES} --set config.min\.insync\.replicas=3"))?;
-    wait_for_rollout(kubelet)?;
+    apply(namespace, &format!(r"{VALUES} --set config.min\.insync\.replicas=3"))?;
+    wait_for_rollout(namespace)?;
     expect_text(&client.run("topics --describe --topic new")?, "min.insync.replicas=3")
 }
 
@@ -98,7 +95,7 @@ pub(super) fn growth(plane: &ControlPlane) -> Result<()> {
 pub(super) fn rollback(plane: &ControlPlane) -> Result<()> {
     const STATE: &str = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: klamm-state}\n\
                          data: {controllerCount: '3', formed: 'false', initialControllers: '0@host:9093:id'}\n";
-    let kubelet = &mut Kubelet::new(plane, "rollback")?;
+    let namespace = &mut Namespace::create(plane, "rollback")?;
     let chart = scratch("former-chart");
     fs::create_dir_all(chart.join("templates"))?;
     fs::write(
@@ -106,21 +103,18 @@ pub(super) fn rollback(plane: &ControlPlane) -> Result<()> {
         "apiVersion: v2\nname: klamm\nversion: 0.2.0\n",
     )?;
     fs::write(chart.join("templates/state.yaml"), STATE)?;
-    helm::run(
-        kubelet,
-        &format!("install klamm {} --namespace rollback", chart.display()),
-    )?;
-    deploy(kubelet, "--no-hooks --set brokers.replicas=1")?;
-    expect_failure(helm::run(kubelet, "rollback klamm 1 --namespace rollback"), "immutable")?;
-    let state = plane.get(&kubelet.path("configmaps/klamm-state"))?;
+    helm::run(namespace, &format!("install klamm {}", chart.display()))?;
+    deploy(namespace, "--no-hooks --set brokers.replicas=1")?;
+    expect_failure(helm::run(namespace, "rollback klamm 1"), "immutable")?;
+    let state = plane.get(&namespace.path("configmaps/klamm-state"))?;
     ensure!(state["data"]["initialControllers"].as_str() == Some(""), "{state}");
     Ok(())
 }
 
-fn write_records(kubelet: &Kubelet<'_>, client: &Client) -> Result<()> {
+fn write_records(namespace: &Namespace<'_>, client: &Client) -> Result<()> {
     client.run("topics --create --topic orders --partitions 3")?;
     let produce = "seq 1000 | /mnt/klamm/chart/admin.sh console-producer --topic orders";
-    kubelet.pod(PODS[0])?.exec(&["bash", "-c", produce]).map(drop)
+    namespace.exec(PODS[0], &["bash", "-c", produce]).map(drop)
 }
 
 fn read_records(client: &Client) -> Result<()> {
@@ -136,12 +130,9 @@ fn read_records(client: &Client) -> Result<()> {
     Ok(())
 }
 
-fn wait_for_output(kubelet: &mut Kubelet<'_>, name: &str, expected: &str) -> Result<()> {
-    kubelet.wait_for(&format!("`{expected}` from {name}"), |kubelet| {
-        Ok(kubelet
-            .pods
-            .get(name)
-            .is_some_and(|pod| pod.process.output().contains(expected)))
+fn wait_for_output(namespace: &mut Namespace<'_>, name: &str, expected: &str) -> Result<()> {
+    namespace.wait_for(&format!("`{expected}` from {name}"), |namespace| {
+        Ok(namespace.pod(name).is_ok_and(|pod| pod.output().contains(expected)))
     })
 }
 

@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use serde_json::{Value, json};
 
 use super::archive::ReleaseTree;
@@ -39,30 +39,12 @@ pub(super) fn build(release: &Release, binary: &Binary, tree: &ReleaseTree) -> R
     files::copy_tracked("packaging/image", &release.output.join("image"))
 }
 
-/// Unpacks the root file system of the finished image for this machine's architecture into a new directory.
-pub(crate) fn unpack(directory: &Path) -> Result<()> {
+/// Returns the file name of the image for this machine's architecture.
+pub(crate) fn native_name() -> Result<String> {
     let mut architectures = Architecture::ALL.into_iter();
     let architecture = architectures.find(|architecture| architecture.is_native());
-    let name = file_stem(architecture.context("there is no image for this machine's architecture")?);
-    let image = super::directory().join(format!("{name}.tar"));
-    let layout = directory.with_extension("oci");
-    ensure!(image.exists(), "{} is missing; run `cargo xtask dist`", image.display());
-    let extract = |file: &Path, directory: &Path| {
-        std::fs::create_dir(directory)?;
-        let mut tar = command::new("tar");
-        command::execute(
-            tar.arg("--extract")
-                .arg("--file")
-                .arg(file)
-                .arg("--directory")
-                .arg(directory),
-        )
-    };
-    extract(&image, &layout)?;
-    let manifest: Value = serde_json::from_str(&files::read(&layout.join("manifest.json"))?)?;
-    let layer = manifest[0]["Layers"][0].as_str().context("the image has no layer")?;
-    extract(&layout.join(layer), directory)?;
-    files::remove(&layout)
+    let stem = file_stem(architecture.context("there is no image for this machine's architecture")?);
+    Ok(format!("{stem}.tar"))
 }
 
 fn file_stem(architecture: Architecture) -> String {

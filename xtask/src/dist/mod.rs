@@ -26,7 +26,7 @@ use clap::ValueEnum;
 use self::archive::ReleaseTree;
 pub(crate) use self::binary::Architecture;
 use self::binary::Binary;
-pub(crate) use self::image::unpack as unpack_image;
+pub(crate) use self::image::native_name as image_name;
 pub(crate) use self::packages::{Packages, hash_packages, packaged_architectures};
 pub(crate) use self::toolchain::Toolchain;
 use crate::steps::Steps;
@@ -89,6 +89,16 @@ pub(crate) fn directory() -> PathBuf {
 /// Returns the file name of the packaged Helm chart.
 pub(crate) fn chart_name() -> String {
     format!("klamm-{VERSION}.tgz")
+}
+
+/// Builds only the image of `binary`, and leaves the finished packages unchanged.
+pub(crate) fn build_image(binary: &Path, output: &Path) -> Result<()> {
+    let _lock = lock::acquire(STAGING)?;
+    let release = Release::start()?;
+    let binary = Binary::inspect(binary)?;
+    image::build(&release, &binary, &ReleaseTree::build(&release, &binary)?)?;
+    files::copy(&release.output.join(image_name()?), output)?;
+    files::remove(&release.staging)
 }
 
 fn run_steps(steps: &mut Steps, options: &Options) -> Result<()> {

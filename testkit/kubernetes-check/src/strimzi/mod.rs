@@ -11,20 +11,19 @@ use serde_json::json;
 
 use super::certificates::Certificate;
 use super::control_plane::{ControlPlane, curl};
-use super::kubelet::Kubelet;
-use super::pod::STRIMZI_IMAGE;
+use super::namespace::Namespace;
 use super::traffic::Client;
-use super::{expect_failure, expect_text, scratch};
+use super::{expect_failure, expect_text, images, scratch};
 use crate::command;
 
 pub(super) fn run(plane: &ControlPlane) -> Result<()> {
-    let kubelet = &mut Kubelet::new(plane, "strimzi")?;
+    let namespace = &mut Namespace::create(plane, "strimzi")?;
     let authority = Certificate::authority("cluster-ca")?;
-    create_resources(kubelet, &authority)?;
+    create_resources(namespace, &authority)?;
     for id in 0..3 {
-        create_pod(kubelet, id)?;
+        create_pod(namespace, id)?;
     }
-    kubelet.wait_for_ready(3)?;
+    namespace.wait_for_ready(3)?;
 
     let operator = authority.issue("operator", "/O=io.strimzi/CN=cluster-operator", "DNS:operator")?;
     fs::write(
@@ -37,26 +36,25 @@ pub(super) fn run(plane: &ControlPlane) -> Result<()> {
         scratch("operator.pem").display()
     );
     let brokers = format!("--bootstrap-server={}:9091,{}:9091", host(1), host(2));
-    let brokers = Client::new(kubelet, "brokers", &brokers, &properties)?;
+    let brokers = Client::new(namespace, "brokers", &brokers, &properties)?;
     let controllers = format!("--bootstrap-controller={}:9090", host(0));
-    let controllers = Client::new(kubelet, "controllers", &controllers, &properties)?;
+    let controllers = Client::new(namespace, "controllers", &controllers, &properties)?;
     brokers.status()?;
     expect_no_config_difference(&controllers, 0)?;
     expect_no_config_difference(&brokers, 1)?;
     expect_caught_up_timestamps(&controllers)?;
     check_agent(&authority, &operator)?;
     check_metrics()?;
-    check_provider_errors(kubelet)?;
-    kubelet.expect_not_logged(&["PRIVATE KEY"])?;
-    brokers.produce_during(kubelet, "rolling-restart", |kubelet| {
+    check_provider_errors(namespace)?;
+    namespace.expect_not_logged(&["PRIVATE KEY"])?;
+    brokers.produce_during(namespace, "rolling-restart", |namespace| {
         for id in 0..3 {
-            kubelet.stop(&pod_name(id))?;
-            kubelet.blocked.clear();
-            create_pod(kubelet, id)?;
-            kubelet.wait_for_ready(3)?;
+            namespace.delete(&pod_name(id))?;
+            create_pod(namespace, id)?;
+            namespace.wait_for_ready(3)?;
             brokers.status()?;
             expect_text(
-                &kubelet.pod(&pod_name(id))?.process.output(),
+                &namespace.pod(&pod_name(id))?.output(),
                 "restored the deleted quorum-state",
             )?;
         }
@@ -65,8 +63,8 @@ pub(super) fn run(plane: &ControlPlane) -> Result<()> {
 }
 
 /// Creates the Secrets, a service account that may get only those, and the headless Service.
-fn create_resources(kubelet: &Kubelet<'_>, authority: &Certificate) -> Result<()> {
-    let plane = kubelet.plane;
+fn create_resources(namespace: &Namespace<'_>, authority: &Certificate) -> Result<()> {
+    let plane = namespace.plane;
     let ca = authority.certificate_text()?;
     plane.set_secret("strimzi", "c-trustbundle", &json!({ "cluster-ca.crt": ca }))?;
     plane.set_secret(
@@ -84,6 +82,10 @@ fn create_resources(kubelet: &Kubelet<'_>, authority: &Certificate) -> Result<()
         let data =
             json!({format!("{name}.crt"): identity.certificate_text()?, format!("{name}.key"): identity.key_text()?});
         plane.set_secret("strimzi", &name, &data)?;
+        namespace.create_volume(&name)?;
+        let spec = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
+        let claim = json!({"metadata": {"name": format!("data-{name}")}, "spec": spec});
+        plane.create(&namespace.path("persistentvolumeclaims"), &claim)?;
         readable.push(name);
         let data = json!({
             "server.config": server_config(id),
@@ -91,13 +93,13 @@ fn create_resources(kubelet: &Kubelet<'_>, authority: &Certificate) -> Result<()
             "run.sh": include_str!("run.sh"),
         });
         plane.create(
-            &kubelet.path("configmaps"),
+            &namespace.path("configmaps"),
             &json!({"metadata": {"name": pod_name(id)}, "data": data}),
         )?;
     }
     let metadata = json!({"name": "c-kafka"});
     let rbac = "/apis/rbac.authorization.k8s.io/v1/namespaces/strimzi";
-    plane.create(&kubelet.path("serviceaccounts"), &json!({ "metadata": metadata }))?;
+    plane.create(&namespace.path("serviceaccounts"), &json!({ "metadata": metadata }))?;
     let rule = json!({"apiGroups": [""], "resources": ["secrets"], "resourceNames": readable, "verbs": ["get"]});
     plane.create(
         &format!("{rbac}/roles"),
@@ -111,18 +113,19 @@ fn create_resources(kubelet: &Kubelet<'_>, authority: &Certificate) -> Result<()
     plane.create(&format!("{rbac}/rolebindings"), &binding)?;
     let spec = json!({"clusterIP": "None", "publishNotReadyAddresses": true, "selector": {"cluster": "c"}});
     let service = json!({"metadata": {"name": "c-kafka-brokers"}, "spec": spec});
-    plane.create(&kubelet.path("services"), &service).map(drop)
+    plane.create(&namespace.path("services"), &service).map(drop)
 }
 
-fn create_pod(kubelet: &Kubelet<'_>, id: u8) -> Result<()> {
+fn create_pod(namespace: &Namespace<'_>, id: u8) -> Result<()> {
     let name = pod_name(id);
     let probe = match id {
         0 => ": </dev/tcp/127.0.0.1/9090",
-        _ => "curl http://localhost:8080/v1/ready/ --fail",
+        // Strimzi's probe uses curl, which Klamm's image lacks.
+        _ => "wget -q -O - http://localhost:8080/v1/ready/",
     };
     let container = json!({
         "name": "kafka",
-        "image": STRIMZI_IMAGE,
+        "image": images::STRIMZI,
         "command": ["bash", "/opt/kafka/custom-config/run.sh"],
         "readinessProbe": {"exec": {"command": ["bash", "-c", probe]}},
         "securityContext": {"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}},
@@ -136,15 +139,15 @@ fn create_pod(kubelet: &Kubelet<'_>, id: u8) -> Result<()> {
         "hostname": name,
         "subdomain": "c-kafka-brokers",
         "serviceAccountName": "c-kafka",
-        "securityContext": {"runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}},
+        "securityContext": {"runAsNonRoot": true, "fsGroup": 1000, "seccompProfile": {"type": "RuntimeDefault"}},
         "containers": [container],
         "volumes": [
             {"name": "config", "configMap": {"name": name}},
             {"name": "tmp", "emptyDir": {}},
-            {"name": "data", "persistentVolumeClaim": {"claimName": name}},
+            {"name": "data", "persistentVolumeClaim": {"claimName": format!("data-{name}")}},
         ],
     }});
-    kubelet.plane.create(&kubelet.path("pods"), &pod).map(drop)
+    namespace.plane.create(&namespace.path("pods"), &pod).map(drop)
 }
 
 fn server_config(id: u8) -> String {
@@ -252,7 +255,7 @@ fn check_metrics() -> Result<()> {
 }
 
 /// Runs `klamm check` in a pod, whose service account has real RBAC restrictions.
-fn check_provider_errors(kubelet: &Kubelet<'_>) -> Result<()> {
+fn check_provider_errors(namespace: &Namespace<'_>) -> Result<()> {
     let check = |path: &str| {
         let setting = format!("ssl.truststore.certificates=${{strimzisecrets:{path}}}");
         let words = [
@@ -262,7 +265,7 @@ fn check_provider_errors(kubelet: &Kubelet<'_>) -> Result<()> {
             "--override",
             &setting,
         ];
-        kubelet.pod(&pod_name(1))?.exec(&words)
+        namespace.exec(&pod_name(1), &words)
     };
     check("c-cluster-ca-cert:*.crt")?;
     expect_failure(check("private:key"), "Cannot read Secret private: access is forbidden")?;
