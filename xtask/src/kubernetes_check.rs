@@ -95,7 +95,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let path = std::env::join_paths(path.into_iter().chain(SYSTEM_PATH.map(PathBuf::from)))?;
     isolated.env_clear().env("PATH", path).envs(VARIABLES);
     let result = command::execute(isolated.args(&options.words));
-    // The images and the volumes are large.
+    // The images are large.
     for directory in [inputs(), logs().join("state")]
         .iter()
         .filter(|directory| directory.exists())

@@ -136,7 +136,7 @@ impl ControlPlane {
 
     /// Returns a command that prints a line of JSON for each change to the objects at `path`.
     pub(super) fn watch(&self, path: &str) -> Command {
-        let mut curl = self.authenticate(&format!("{path}?watch=true&timeoutSeconds=86400"));
+        let mut curl = self.authenticate(&format!("{path}?watch=true&resourceVersion=0&timeoutSeconds=86400"));
         curl.args(["--no-buffer", "--max-time", "86400"]);
         curl
     }

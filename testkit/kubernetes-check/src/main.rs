@@ -225,7 +225,7 @@ fn scratch(name: &str) -> PathBuf {
     Path::new("/run/check").join(name)
 }
 
-/// Returns a path on disk for images, volumes and other large files, which the caller deletes afterwards.
+/// Returns a path on disk for images and other large files, which the caller deletes afterwards.
 fn disk(name: &str) -> PathBuf {
     Path::new(LOGS).join("state").join(name)
 }

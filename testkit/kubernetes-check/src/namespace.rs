@@ -1,6 +1,7 @@
 //! The Kubernetes namespace of one scenario: its pods, its volumes, and the faults that a scenario can inject.
 //!
-//! Each claim binds to a local volume. A label on the node makes one volume unavailable, which keeps its pod pending.
+//! Each claim binds to a local volume in memory, because the balancer would not move replicas on a host whose disk is nearly full.
+//! A label on the node makes one volume unavailable, which keeps its pod pending.
 
 use std::fs;
 use std::path::PathBuf;
@@ -15,7 +16,7 @@ use super::control_plane::{ControlPlane, items, text};
 use super::host::NODE_NAME;
 use super::node::run_ctr;
 use super::pod_history::{Pod, PodHistory};
-use super::{command, disk};
+use super::{command, scratch};
 
 pub(super) struct Namespace<'a> {
     pub(super) plane: &'a ControlPlane,
@@ -165,7 +166,7 @@ impl<'a> Namespace<'a> {
     }
 
     pub(super) fn volume_directory(&self, pod: &str) -> PathBuf {
-        disk("volumes").join(self.volume_name(pod))
+        scratch("volumes").join(self.volume_name(pod))
     }
 
     fn volume_name(&self, pod: &str) -> String {

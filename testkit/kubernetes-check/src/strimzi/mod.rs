@@ -121,7 +121,7 @@ fn create_pod(namespace: &Namespace<'_>, id: u8) -> Result<()> {
     let probe = match id {
         0 => ": </dev/tcp/127.0.0.1/9090",
         // Strimzi's probe uses curl, which Klamm's image lacks.
-        _ => "wget -q -O - http://localhost:8080/v1/ready/",
+        _ => "wget -q -O - http://127.0.0.1:8080/v1/ready/",
     };
     let container = json!({
         "name": "kafka",
