@@ -14,6 +14,8 @@ image:
 # The prefix of all object names. The default is derived from the release's name.
 fullnameOverride: ""
 clusterDomain: cluster.local
+# How long the cluster's DNS caches a record. A new pod waits this long before it starts its node, because it has a new address.
+dnsCacheSeconds: 30
 # Kafka's cluster ID. The default is derived from the namespace and the release's name.
 clusterId: ""
 

@@ -40,17 +40,38 @@ node_properties() {
   printf '%s\n' "node.id=$id" "process.roles=${roles[*]}" "listeners=${listeners[*]}" "advertised.listeners=${advertised[*]}"
 }
 
+# Runs a command, and exits on SIGTERM, which a container's first process ignores unless it has a handler.
+run_until_terminated() {
+  "$@" &
+  trap 'kill $! || true; exit 0' TERM
+  wait $!
+  trap - TERM
+}
+
+# A new pod has a new address. While DNS caches still have the old one, the node could catch up and become a leader that
+# neither clients nor followers reach. The first lookup comes last, because it could put a missing record into the cache.
+wait_for_dns() {
+  local deadline=$((SECONDS + CHART_DNS_CACHE_SECONDS + 60))
+  echo "Waiting $CHART_DNS_CACHE_SECONDS s (dnsCacheSeconds) until no DNS cache has an outdated record for $host."
+  sleep "$CHART_DNS_CACHE_SECONDS"
+  # Kubernetes publishes the address some time after the container has started. /etc/hosts always has it.
+  until [[ $'\n'$(getent -s dns ahosts "$host.") == *$'\n'"$CHART_POD_IP "* ]]; do
+    if ((SECONDS >= deadline)); then
+      echo "Starting although $host does not resolve to $CHART_POD_IP. Check the cluster's DNS and clusterDomain." >&2
+      break
+    fi
+    sleep 1
+  done
+  : >"$RUNTIME/resolved"
+}
+
 # Formats an empty volume. Klamm decides whether the node founds the quorum or joins it, and waits until it has the evidence.
 prepare_volume() {
   local options=(--cluster-id="$(<"$MOUNTS/state/clusterId")" --pause-file "$PAUSE_FILE")
   if [ -f "$MOUNTS/state/controllers" ]; then
     options+=(--controllers "$(<"$MOUNTS/state/controllers")" --nodes "$(<"$MOUNTS/state/nodes")")
   fi
-  klamm container prepare "$PROPERTIES" "${options[@]}" &
-  # A container's first process ignores SIGTERM unless it has a handler.
-  trap 'kill $! || true; exit 0' TERM
-  wait $!
-  trap - TERM
+  run_until_terminated klamm container prepare "$PROPERTIES" "${options[@]}"
 }
 
 # /tmp survives a restart of the container.
@@ -66,6 +87,10 @@ fi
 if [ -v CHART_PROPERTIES ] || [ ! -s "$PROPERTIES" ]; then
   properties=${CHART_PROPERTIES:-$(<"$MOUNTS/chart/server.properties")}$'\n'$(node_properties)
   write_secret server.properties "$properties"
+fi
+# A restarted container keeps its address.
+if ((${CHART_DNS_CACHE_SECONDS:-0} > 0)) && [ ! -e "$RUNTIME/resolved" ]; then
+  run_until_terminated wait_for_dns
 fi
 if ! is_formatted || [ -e "$PAUSE_FILE" ]; then
   prepare_volume

@@ -45,6 +45,12 @@ broker{{ if .Values.controllers.dedicated }} controller{{ end }}
 {{ $controllers.dedicated | ternary (int $controllers.replicas) (min $controllers.replicas .Values.brokers.replicas) }}
 {{- end -}}
 
+{{/* A single node does not wait, because no other can serve instead. After `helm upgrade --reuse-values`, the value may be missing. */}}
+{{- define "klamm.dnsCacheSeconds" -}}
+{{- $isSingle := and (eq (int .Values.brokers.replicas) 1) (not .Values.controllers.dedicated) -}}
+{{ $isSingle | ternary 0 (hasKey .Values "dnsCacheSeconds" | ternary .Values.dnsCacheSeconds 30) | int }}
+{{- end -}}
+
 {{/* The node ID of a pool's first pod. */}}
 {{- define "klamm.firstId" -}}
 {{ eq . "controller" | ternary 1000 0 }}

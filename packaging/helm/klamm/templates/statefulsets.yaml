@@ -77,7 +77,7 @@ spec:
           command: [bash, /mnt/klamm/chart/start.sh]
           env:
             {{- include "klamm.commonEnv" $ | nindent 12 }}
-            {{- range $name, $field := dict "POD_NAME" "metadata.name" "NODE_NAME" "spec.nodeName" "HOST_IP" "status.hostIP" }}
+            {{- range $name, $field := dict "POD_NAME" "metadata.name" "NODE_NAME" "spec.nodeName" "POD_IP" "status.podIP" "HOST_IP" "status.hostIP" }}
             - name: CHART_{{ $name }}
               valueFrom:
                 fieldRef:
@@ -86,6 +86,8 @@ spec:
             {{- $settings := dict
               "POOL" $pool
               "DOMAIN" (include "klamm.domain" $)
+              "READY_BROKERS" (printf "%s-ready.%s.svc.%s" (include "klamm.fullname" $) $.Release.Namespace $.Values.clusterDomain)
+              "DNS_CACHE_SECONDS" (include "klamm.dnsCacheSeconds" $)
               "FIRST_ID" (include "klamm.firstId" $pool)
               "SAFE_TO_STOP_SECONDS" (int $.Values.rollingUpdate.safeToStopSeconds) }}
             {{- if eq $pool "broker" }}
