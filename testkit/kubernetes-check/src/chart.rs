@@ -69,7 +69,25 @@ pub(super) fn lint(plane: &ControlPlane) -> Result<()> {
             .to_string();
         expect_text(error.split_once('\n').unwrap_or_default().1, expected)?;
     }
+    lint_dns_wait(plane)?;
     lint_schema_registry(plane)
+}
+
+/// A pod waits for DNS caches unless it is the only one. An upgrade with `--reuse-values` may lack the value.
+fn lint_dns_wait(plane: &ControlPlane) -> Result<()> {
+    for (values, seconds) in [
+        ("dnsCacheSeconds=null", 30),
+        ("dnsCacheSeconds=0", 0),
+        ("brokers.replicas=1", 0),
+        ("brokers.replicas=1,controllers.dedicated=true", 30),
+    ] {
+        let arguments = format!("template {} --set {values}", plane.programs.chart.display());
+        let manifests = command::capture(&mut helm(&arguments))?;
+        let words = Vec::from_iter(manifests.split_whitespace()).join(" ");
+        let is_expected = words.contains(&format!("CHART_DNS_CACHE_SECONDS value: \"{seconds}\""));
+        ensure!(is_expected, "with {values}, a pod does not wait {seconds} s");
+    }
+    Ok(())
 }
 
 /// The registry admits anonymous clients only if the client listener does.

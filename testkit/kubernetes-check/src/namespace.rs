@@ -186,6 +186,7 @@ impl<'a> Namespace<'a> {
         })
     }
 
+    /// Returns the selected events, except those of pods that the scenario has killed.
     fn warnings(&self, selector: &str) -> Result<Vec<String>> {
         let events = (self.plane).get(&self.path(&format!("events?fieldSelector={selector}")))?;
         let describe = |event: &Value| {
@@ -195,7 +196,9 @@ impl<'a> Namespace<'a> {
                 text(&event["message"])
             )
         };
-        Ok(items(&events["items"]).map(describe).collect())
+        let killed = Vec::from_iter(self.pods.all().filter(|pod| pod.is_killed).map(Pod::uid));
+        let is_relevant = |event: &&Value| !killed.contains(&text(&event["involvedObject"]["uid"]));
+        Ok(items(&events["items"]).filter(is_relevant).map(describe).collect())
     }
 
     fn kubectl_command(&self, arguments: &str) -> Command {

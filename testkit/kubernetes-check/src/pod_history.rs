@@ -29,7 +29,7 @@ pub(super) struct Pod {
     pub(super) object: Value,
     pub(super) is_gone: bool,
     /// Whether a scenario has killed the container.
-    is_killed: bool,
+    pub(super) is_killed: bool,
 }
 
 impl PodHistory {
