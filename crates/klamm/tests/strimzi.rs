@@ -1,6 +1,7 @@
 //! Runs a node through the scripts in `packaging/strimzi`, with the arguments and variables that Strimzi's image passes.
 //! `cargo xtask kubernetes-check` covers the parts that need a Kubernetes API server.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -8,7 +9,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use klamm_testkit::{ISSUER, IdentityProvider, PipedNode, ProcessCluster};
+use klamm_builders::requests;
+use klamm_testkit::{ConnectionOptions, ISSUER, IdentityProvider, PipedNode, ProcessCluster};
 
 use crate::process::{klamm, remove_kafka_variables, reserve_port_pairs};
 
@@ -36,7 +38,7 @@ impl Pod {
             pod.path("data").display()
         );
         fs::write(pod.file(), text).unwrap();
-        fs::write(pod.path("agent.properties"), "# No TLS\n").unwrap();
+        fs::write(pod.path("kafka-agent.properties"), "# No TLS\n").unwrap();
         pod
     }
 
@@ -56,10 +58,11 @@ impl Pod {
             " -javaagent:/opt/jmx/jmx_prometheus_javaagent-1.6.0.jar=127.0.0.1:{}:/opt/metrics-config.json \
              -javaagent:/opt/kafka/libs/kafka-agent-1.3.0.jar={}",
             self.port + 4,
-            self.path("agent.properties").display()
+            self.path("kafka-agent.properties").display()
         );
         command.env("KLAMM_BIN", env!("CARGO_BIN_EXE_klamm"));
         command.env("KAFKA_OPTS", options).env("LOG_DIR", self.dir.path());
+        command.env("KAFKA_HEAP_OPTS", "-Xms128M");
         // The tests must not reach the API server if they run in a real pod.
         command.env_remove("KUBERNETES_SERVICE_HOST");
         command
@@ -72,8 +75,26 @@ impl Pod {
     }
 
     fn start(&self) -> PipedNode {
-        assert!(self.format().status.success());
+        let format = self.format();
+        assert!(format.status.success() && format.stderr.is_empty(), "{}", text(&format));
         PipedNode::start(self.script("kafka-server-start.sh").arg(self.file()))
+    }
+
+    /// Runs `klamm-node.sh` with stubs for `sleep` and `klamm`. Returns the calls of `sleep`, followed by Klamm's command.
+    fn trace(&self, command: &str, variables: &[(&str, &str)]) -> String {
+        let mut script = self.script("klamm-node.sh");
+        script.env("BASH_FUNC_sleep%%", "() { printf 'sleep %s, ' \"$1\"; }");
+        script.env("KLAMM_BIN", "echo").envs(variables.iter().copied());
+        let output = script.arg(command).arg(self.file()).output().unwrap();
+        let calls = String::from_utf8(output.stdout).unwrap();
+        calls.split(" /").next().unwrap().to_owned()
+    }
+
+    /// Performs the `rm /tmp/*` with which Strimzi starts a container.
+    fn remove_visible_files(&self) {
+        let mut remove = Command::new("sh");
+        remove.args(["-c", "rm ./*"]).current_dir(self.dir.path());
+        assert!(remove.status().unwrap().success());
     }
 
     /// Returns the whole response from the port with this index.
@@ -124,6 +145,72 @@ fn the_layer_serves_the_agent_and_metrics_and_restores_quorum_state() {
     assert!(!pod.path("server.log").exists());
 }
 
+/// The operator compares the response with the file. It sets every key that differs and deletes every additional key that
+/// Kafka knows, except `broker.id`. If such a key is read-only, it restarts the pod in every reconciliation.
+#[test]
+fn the_operator_finds_no_difference_between_the_file_and_describe_configs() {
+    const BROKER_RESOURCE: i8 = 4;
+    const DEFAULT_SOURCE: i8 = 5;
+    const IGNORED_PREFIXES: [&str; 3] = ["broker.id", "klamm.", "prometheus."];
+    let pod = Pod::new(
+        "inter.broker.listener.name=PLAINTEXT\nlistener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT\n\
+         sasl.enabled.mechanisms=\nssl.endpoint.identification.algorithm=HTTPS\nmin.insync.replicas=2\n\
+         default.replication.factor=3\noffsets.topic.replication.factor=3\nlog.retention.hours=48\n\
+         kafka.metrics.reporters=io.strimzi.kafka.metrics.prometheus.ServerYammerMetricsReporter\n",
+    );
+    let node = pod.start();
+    let mut connection = ConnectionOptions::new("operator").connect(pod.port).unwrap();
+    let request = requests::describe_configs(BROKER_RESOURCE, "0");
+    let response = connection.call(4, &request).unwrap();
+    let is_compared = |key: &str| !IGNORED_PREFIXES.iter().any(|prefix| key.starts_with(prefix));
+    let described: BTreeSet<String> = response.results[0]
+        .configs
+        .iter()
+        .filter(|config| config.config_source != DEFAULT_SOURCE && is_compared(&config.name))
+        .map(|config| format!("{}={}", config.name, config.value.as_deref().unwrap_or("null")))
+        .collect();
+    let file = fs::read_to_string(pod.file()).unwrap();
+    let desired: BTreeSet<String> = file
+        .lines()
+        .filter(|line| is_compared(line))
+        .map(str::to_owned)
+        .collect();
+    assert_eq!(described, desired);
+    node.stop_cleanly();
+}
+
+#[test]
+fn only_the_first_start_in_a_pod_waits_for_dns_caches() {
+    const IN_POD: (&str, &str) = ("KUBERNETES_SERVICE_HOST", "127.0.0.1");
+    const SECONDS: &str = "KLAMM_DNS_CACHE_SECONDS";
+    for (command, variables, expected) in [
+        ("server", &[IN_POD][..], ["sleep 30, server", "server"]),
+        ("server", &[IN_POD, (SECONDS, "5")], ["sleep 5, server", "server"]),
+        ("server", &[IN_POD, (SECONDS, "0")], ["server"; 2]),
+        ("server", &[IN_POD, (SECONDS, "30s")], [""; 2]),
+        ("server", &[], ["server"; 2]),
+        ("check", &[IN_POD], ["check"; 2]),
+    ] {
+        let pod = Pod::new("");
+        let first = pod.trace(command, variables);
+        pod.remove_visible_files();
+        assert_eq!([first, pod.trace(command, variables)], expected, "{variables:?}");
+    }
+}
+
+/// Strimzi 1.2 generates the agent's file at startup, and a shell from `kubectl exec` has no agent in `KAFKA_OPTS`.
+#[test]
+fn a_check_from_a_shell_reads_the_agents_file() {
+    let pod = Pod::new("");
+    assert!(pod.format().status.success());
+    let agent = "namespace=kafka\nsslKeyStoreSecretName=node\n";
+    fs::write(pod.path("kafka-agent.properties"), agent).unwrap();
+    let mut check = pod.script("klamm-node.sh");
+    check.env_remove("KAFKA_OPTS").arg("check").arg(pod.file());
+    let text = text(&check.output().unwrap());
+    assert!(text.contains("cannot read Secret kafka/node"), "{text}");
+}
+
 #[test]
 fn the_node_and_the_check_report_the_same_obstacles() {
     const SECRET: &str = "config.providers=s\nconfig.providers.s.class=io.strimzi.kafka.KubernetesSecretConfigProvider\n\
@@ -140,7 +227,7 @@ fn the_node_and_the_check_report_the_same_obstacles() {
         ),
     ] {
         let pod = Pod::new(extra);
-        fs::write(pod.path("agent.properties"), agent).unwrap();
+        fs::write(pod.path("kafka-agent.properties"), agent).unwrap();
         assert_eq!(pod.format().status.success(), extra.is_empty());
         for command in ["server", "check"] {
             let output = pod

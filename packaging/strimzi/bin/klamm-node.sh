@@ -11,8 +11,11 @@ fi
 # Strimzi deletes quorum-state before every start.
 overrides=(--override klamm.quorum.state.backup.enable=true)
 
-# A shell that `kubectl exec` opened has no agent in KAFKA_OPTS, so start from the file that the operator mounts.
-agent_config=${KAFKA_HOME:-/opt/kafka}/custom-config/agent.config
+# Strimzi writes the node's files to /tmp, a volume that outlives a restart of the container.
+runtime=$(dirname "$2")
+
+# A shell that `kubectl exec` opened has no agent in KAFKA_OPTS, so start from the file that Strimzi has written.
+agent_config=$runtime/kafka-agent.properties
 [ -f "$agent_config" ] || agent_config=
 
 # Split without expanding file names. `read` fails at the end of its input, because there is no NUL delimiter.
@@ -40,4 +43,22 @@ export KAFKA_OPTS="${other_options[*]}"
 
 # Strimzi sets LOG_DIR to a read-only directory and expects the log on standard output.
 unset LOG_DIR
+# Strimzi always sets a heap size, which would cause a warning that no user can fix.
+unset KAFKA_HEAP_OPTS
+
+# A new pod has a new address. While DNS caches still have the old one, the node would join the ISR although clients and
+# other nodes cannot reach it. A restarted container keeps its address, and Strimzi's `rm /tmp/*` keeps the hidden marker.
+marker=$runtime/.klamm-dns-wait-done
+if [ "$1" = server ] && [ -n "${KUBERNETES_SERVICE_HOST:-}" ] && [ ! -e "$marker" ]; then
+  seconds=${KLAMM_DNS_CACHE_SECONDS:-30}
+  if [[ ! $seconds =~ ^[0-9]+$ ]]; then
+    echo "KLAMM_DNS_CACHE_SECONDS is '$seconds'. Set it to a whole number of seconds." >&2
+    exit 1
+  fi
+  if [ "$seconds" -gt 0 ]; then
+    echo "Waiting $seconds s (KLAMM_DNS_CACHE_SECONDS) until no DNS cache has an outdated record for this pod." >&2
+    sleep "$seconds"
+    : >"$marker"
+  fi
+fi
 exec "${KLAMM_BIN:-klamm}" "$1" "$2" "${overrides[@]}" "${@:3}"
