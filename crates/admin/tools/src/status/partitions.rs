@@ -171,12 +171,7 @@ impl PartitionSummary {
         }
         let has_candidate = || partition.replicas.iter().any(|id| context.is_online(partition, *id));
         if partition.leader.is_none() && has_candidate() {
-            self.leaderless.insert(TopicPartition::new(topic, partition.index));
-            if self.leaderless.len() > LEADERLESS_MAX {
-                let least_relevant = self.leaderless.iter().max_by_key(|name| is_internal(&name.topic));
-                let least_relevant = least_relevant.cloned();
-                self.leaderless.retain(|name| Some(name) != least_relevant.as_ref());
-            }
+            self.add_leaderless(TopicPartition::new(topic, partition.index));
         }
         if is_degraded {
             self.under_replicated.add(topic, partition);
@@ -208,6 +203,15 @@ impl PartitionSummary {
                 .is_some_and(|node| partition.replicas.contains(&node))
         {
             self.stop_delays_recovery.add(topic, partition);
+        }
+    }
+
+    fn add_leaderless(&mut self, partition: TopicPartition) {
+        self.leaderless.insert(partition);
+        if self.leaderless.len() > LEADERLESS_MAX {
+            let least_relevant = self.leaderless.iter().max_by_key(|name| is_internal(&name.topic));
+            let least_relevant = least_relevant.cloned();
+            self.leaderless.retain(|name| Some(name) != least_relevant.as_ref());
         }
     }
 }

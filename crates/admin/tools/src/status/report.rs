@@ -103,16 +103,7 @@ impl ClusterStatus {
         for broker in &mut brokers {
             broker.load = partitions.by_broker.get(&broker.id).copied().unwrap_or_default();
         }
-        let mut found = partition_problems(&partitions);
-        found.extend(quorum.iter().flat_map(quorum_problems));
-        found.extend(brokers.iter().flat_map(broker_problems));
-        found.extend(
-            brokers
-                .iter()
-                .filter_map(|broker| offline_log_problem(broker, &partitions)),
-        );
-        found.extend(follower_problems(&partitions));
-        found.extend_from_slice(&partitions.gaps.problems);
+        let found = find_problems(&partitions, quorum.as_ref(), &brokers);
         notes.extend_from_slice(&partitions.gaps.notes);
         let verdict = unknown.verdict(!found.is_empty());
         let responding = brokers.iter().find(|broker| broker.is_live());
@@ -251,6 +242,24 @@ fn describe_impact(impact: &StopImpact) -> Vec<String> {
     let offline = impact.offline.describe("would go offline");
     let under_min_isr = impact.under_min_isr.describe("would be below min.insync.replicas");
     offline.into_iter().chain(under_min_isr).collect()
+}
+
+fn find_problems(
+    partitions: &PartitionSummary,
+    quorum: Option<&QuorumStatus>,
+    brokers: &[BrokerStatus],
+) -> Vec<String> {
+    let mut found = partition_problems(partitions);
+    found.extend(quorum.into_iter().flat_map(quorum_problems));
+    found.extend(brokers.iter().flat_map(broker_problems));
+    found.extend(
+        brokers
+            .iter()
+            .filter_map(|broker| offline_log_problem(broker, partitions)),
+    );
+    found.extend(follower_problems(partitions));
+    found.extend_from_slice(&partitions.gaps.problems);
+    found
 }
 
 fn partition_problems(partitions: &PartitionSummary) -> Vec<String> {
