@@ -1,4 +1,4 @@
-//! Parses any bytes as a properties file, and as the value of a `KAFKA_*` variable.
+//! Parses any bytes as a properties file, as a profile of the tools, and as the value of a `KAFKA_*` variable.
 //!
 //! Checked: nothing panics, including config providers and the validation of a node or client, and serialized
 //! properties parse to the same keys and values.
@@ -16,6 +16,10 @@ fuzz_target!(|data: &[u8]| {
         String::from_utf8_lossy(data).into_owned(),
     );
     let _ = Environment::from_variables([variable], &source);
+    if let Ok(profile) = Properties::parse_client_file(data) {
+        let reparsed = Properties::parse_client_file(profile.to_text().as_bytes()).unwrap();
+        assert_eq!(pairs(&reparsed), pairs(&profile));
+    }
     let Ok(properties) = Properties::parse(data) else {
         return;
     };

@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 
 use klamm_config::{Password, Properties};
 use klamm_sasl::{
-    BearerRejection, BearerStep, BearerToken, ClientSasl, DelegationTokenCredential, ITERATIONS_MIN, JaasConfiguration, Mechanism,
-    ScramMechanism, ServerExchange, Step,
+    BearerRejection, BearerStep, BearerToken, ClientSasl, DelegationTokenCredential, ITERATIONS_MIN, JaasConfiguration,
+    Mechanism, ScramMechanism, ServerExchange, Step,
 };
 use libfuzzer_sys::fuzz_target;
 
@@ -74,9 +74,7 @@ fn client(mechanism: &str, module: &str, challenges: &[&[u8]]) {
     let entry = format!("org.apache.kafka.common.security.{module} required username=alice password={PASSWORD};");
     properties.set("sasl.jaas.config", entry);
     let sasl = ClientSasl::for_client(&properties, &JaasConfiguration::default()).unwrap();
-    let (mut exchange, _) = sasl
-        .start("client".to_owned(), None)
-        .unwrap();
+    let (mut exchange, _) = sasl.start("client".to_owned(), None).unwrap();
     for challenge in challenges {
         // The server's signature depends on the password, so the input cannot complete a SCRAM exchange.
         let is_complete = exchange.evaluate(challenge) == Ok(None);

@@ -5,7 +5,7 @@
 
 #![no_main]
 
-use klamm_registry::{HttpRequest, Record, Request, RegistryState, Unrestricted, decide};
+use klamm_registry::{HttpRequest, Record, RegistryState, Request, Unrestricted, decide};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|data: &[u8]| {

@@ -29,6 +29,7 @@ pub use directories::loading::LoadingStatus;
 pub use directories::moves::{DirectoryMoves, MoveError, MovingReplica};
 pub use fetcher::copy_budget::{CopyBudget, Ticket};
 pub use fetcher::session::{FetcherSession, SessionRequest};
+pub use fetcher::set_aside::rewrite_set_aside_name;
 pub use maintenance::StrayUsage;
 pub use metadata::metadata_state::DirectoryAssignment;
 pub use metadata::mirror_state::MirrorStateReader;

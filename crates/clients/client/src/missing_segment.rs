@@ -66,7 +66,7 @@ impl fmt::Display for MissingSegment {
             "{state} with the offsets {} to {} of {}",
             self.first_offset, self.last_offset, self.partition
         )?;
-        match self.count - (self.last_offset - self.first_offset + 1) {
+        match i128::from(self.count) - (i128::from(self.last_offset) - i128::from(self.first_offset) + 1) {
             ..=0 => Ok(()),
             others => write!(f, ", and lacks {others} other offsets"),
         }

@@ -51,6 +51,7 @@ pub use founding::{Founding, FoundingError, FoundingPeer};
 pub use handle::{QuorumHandle, RequestOrigin};
 pub use klamm_raft::UpgradeError;
 pub use log_span::LogSpan;
+pub use metadata_log::commit_file::rewrite_commit_point;
 pub use metadata_log::inspection::StoredSettings;
 pub use metadata_log::{METADATA_LOG_DIR, MetadataLogConfig};
 pub use metadata_reader::{CommittedData, MetadataReader};

@@ -26,6 +26,6 @@ pub use error::OAuthError;
 pub use key_set::KeySet;
 pub use msk_iam::AwsCredentials;
 pub use node::NodeOAuth;
-pub use relying_party::{CALLBACK_PATH, Diagnosis, LoginProblem, LoginSecret, RelyingParty};
+pub use relying_party::{CALLBACK_PATH, Diagnosis, LoginProblem, LoginSecret, RelyingParty, fuzzing};
 pub use token_source::{Token, TokenSource};
 pub use validator::TokenValidator;

@@ -77,4 +77,5 @@ pub use removal::{LogStartReason, RemovalCounts, RemovalReason, TruncationReason
 pub use scrubbing::{Corruption, OpenTransactions, Repair, Scrub, ScrubStep};
 pub use segment_indexes::SegmentIndexes;
 pub use tail_cache::TailCache;
+pub use transaction_checksums::rewrite_transaction_checksums;
 pub use transaction_index::{AbortedTxn, collect as collect_aborted_txns};

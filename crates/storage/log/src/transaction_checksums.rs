@@ -58,18 +58,8 @@ impl TransactionChecksums {
     pub(crate) fn read(dir: &PartitionDir) -> Result<Self> {
         let path = dir.path().join(FILE_NAME);
         let bytes = dir.env.disk.read(&path).disk("read", &path)?;
-        let entries = checkpoint_file::parse(&bytes, |words| match words {
-            [base_offset, bytes, crc] => Some((
-                Offset(base_offset.parse().ok()?),
-                Checksum {
-                    bytes: bytes.parse().ok()?,
-                    crc: crc.parse().ok()?,
-                },
-            )),
-            _ => None,
-        });
-        Ok(match entries {
-            Ok(entries) => Self::new(entries),
+        Ok(match Self::parse(&bytes) {
+            Ok(checksums) => checksums,
             Err(reason) => {
                 tracing::warn!(
                     path = %path.display(), reason,
@@ -80,13 +70,28 @@ impl TransactionChecksums {
         })
     }
 
+    fn parse(bytes: &[u8]) -> std::result::Result<Self, String> {
+        let entries = checkpoint_file::parse(bytes, |words| match words {
+            [base_offset, bytes, crc] => Some((
+                Offset(base_offset.parse().ok()?),
+                Checksum {
+                    bytes: bytes.parse().ok()?,
+                    crc: crc.parse().ok()?,
+                },
+            )),
+            _ => None,
+        });
+        entries.map(Self::new)
+    }
+
+    fn format(&self) -> Vec<u8> {
+        let line =
+            |(base_offset, Checksum { bytes, crc }): (&Offset, &Checksum)| format!("{base_offset} {bytes} {crc}");
+        checkpoint_file::format(self.segments.iter().map(line))
+    }
+
     pub(crate) fn write(&mut self, dir: &PartitionDir) -> Result<()> {
-        let line = |(base_offset, checksum): (&Offset, &Checksum)| {
-            let Checksum { bytes, crc } = checksum;
-            format!("{base_offset} {bytes} {crc}")
-        };
-        let lines: Vec<String> = self.segments.iter().map(line).collect();
-        let written = dir.overwrite(&dir.path().join(FILE_NAME), &checkpoint_file::format(lines.iter()));
+        let written = dir.overwrite(&dir.path().join(FILE_NAME), &self.format());
         self.is_dirty = written.is_err();
         written
     }
@@ -125,4 +130,9 @@ impl TransactionChecksums {
         let stored = self.segments.get(&base_offset);
         stored.is_none_or(|stored| *stored == Checksum::of(entries))
     }
+}
+
+/// An entry point for fuzzing: parses the file and formats it again. Returns `None` if the input is invalid.
+pub fn rewrite_transaction_checksums(bytes: &[u8]) -> Option<Vec<u8>> {
+    Some(TransactionChecksums::parse(bytes).ok()?.format())
 }

@@ -163,6 +163,11 @@ impl Attempt {
     }
 }
 
+/// An entry point for fuzzing: decodes the record of a restore and encodes it again. Returns `None` if the input is invalid.
+pub fn rewrite_restore_record(bytes: &[u8]) -> Option<Vec<u8>> {
+    Intent::decode(bytes).map(|intent| intent.encode().into_bytes())
+}
+
 impl Intent {
     fn encode(&self) -> String {
         let part = |part: &Part| {

@@ -16,6 +16,7 @@ mod verify;
 
 pub use cluster_state::{ClusterState, TopicCopy, cluster_url};
 pub use gc::{DeletionReason, Orphan, OrphanFilter, delete_orphans, find_orphans};
+pub use journal::rewrite_restore_record;
 pub use lineages::StoredLineage;
 pub use provenance::{RestoredTopic, SourceLog, restored_topics, uploaded_topics};
 pub use restore::{RestoreOptions, RestoreStatus, RestoredPartition, Restorer};

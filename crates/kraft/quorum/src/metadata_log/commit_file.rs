@@ -126,6 +126,11 @@ impl Slot {
     }
 }
 
+/// An entry point for fuzzing: decodes a slot and encodes it again. Returns `None` if the input is invalid.
+pub fn rewrite_commit_point(bytes: &[u8]) -> Option<Vec<u8>> {
+    Slot::decode(bytes).map(Slot::encode)
+}
+
 fn invert(bytes: &[u8]) -> Vec<u8> {
     bytes.iter().map(|byte| !byte).collect()
 }

@@ -5,6 +5,7 @@
 //! does not affect the node's startup.
 
 mod diagnosis;
+pub mod fuzzing;
 mod problem;
 
 use std::collections::BTreeMap;

@@ -52,6 +52,12 @@ impl SetAsideName {
     }
 }
 
+/// An entry point for fuzzing: parses a name and formats it again. Returns `None` for the name of any other file.
+pub fn rewrite_set_aside_name(name: &str) -> Option<String> {
+    let name = SetAsideName::parse(name)?;
+    Some(name.format(&TopicPartition::new("a.b-1", name.partition.0), "1"))
+}
+
 const EXPIRING: &str = "-expiring";
 /// Keeps a file name within 255 bytes.
 const TOPIC_CHARS_MAX: usize = 140;

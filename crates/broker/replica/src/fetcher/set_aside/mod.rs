@@ -20,6 +20,7 @@ use klamm_types::{Offset, Timestamp};
 pub(crate) use self::fate::SetAsideKind;
 use self::fate::{Fate, Records};
 use self::file_name::SetAsideName;
+pub use self::file_name::rewrite_set_aside_name;
 use self::files::SetAsideFiles;
 use crate::context::BrokerContext;
 use crate::directories::log_directories::LogDirectories;
