@@ -44,6 +44,8 @@ pub(crate) struct Member {
     /// An optional command line prefix that launches the process.
     launcher: Vec<String>,
     log_directories: usize,
+    /// The properties that differ from those of the other nodes.
+    pub(crate) own_properties: Vec<(String, String)>,
     /// The security settings, which are present if the listeners require TLS and SASL authentication.
     security: Option<Security>,
     /// The node's directory, which contains `server.properties` and `logs` (the log directory).
@@ -114,6 +116,7 @@ impl Member {
             host_name: None,
             launcher: Vec::new(),
             log_directories: 1,
+            own_properties: Vec::new(),
             security: None,
             directory: directory.join(id.to_string()),
             output_path: directory.join(id.to_string()).join("node.log"),
@@ -285,6 +288,7 @@ impl Member {
                 .iter()
                 .map(|(key, value)| ((*key).to_owned(), (*value).to_owned())),
         );
+        all.extend(self.own_properties.iter().cloned());
         if let Some(directory) = self.metadata_directory() {
             all.insert("metadata.log.dir".to_owned(), directory.display().to_string());
         }

@@ -92,8 +92,12 @@ pub(crate) fn check_kafka_leader(context: &CaseContext<'_>) -> Result<()> {
 fn register(port: u16, name: &str, expected: &str) -> Result<()> {
     let target = format!("POST /subjects/{name}/versions");
     let body = json!({"schema": format!("\"{name}\"")}).to_string();
+    wait_for_response(port, &target, &body, expected)
+}
+
+pub(crate) fn wait_for_response(port: u16, target: &str, body: &str, expected: &str) -> Result<()> {
     wait_while(TIMEOUT, Duration::from_millis(200), || {
-        Ok(check_response(port, &target, &body, expected)
+        Ok(check_response(port, target, body, expected)
             .err()
             .map(|error| error.to_string()))
     })

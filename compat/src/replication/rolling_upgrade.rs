@@ -1,40 +1,62 @@
 //! Upgrades a cluster of the previous Klamm release under load and downgrades it again, as described in
-//! `docs/operating/rolling-upgrades.md`.
+//! `docs/operating/rolling-upgrades.md`. The cluster serves a schema registry, and mirrors a node of the previous release.
 
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use klamm_builders::batches;
 use klamm_testkit::retry;
+use klamm_types::Timestamp;
+use serde_json::json;
 
 use super::cluster::{self, ReplicatedCluster};
 use super::load::{Load, Workload};
 use super::rolling_replacement::replace;
 use super::stored_state::StoredState;
 use crate::case::CaseContext;
-use crate::external_tools::previous_klamm;
+use crate::external_tools::{klamm, previous_klamm};
 use crate::identities::ANONYMOUS_AUTHORIZATION;
-use crate::layout;
 use crate::node::Implementation::Klamm;
+use crate::node::{Member, Quorum, Role, free_ports};
+use crate::operations::schema_registry::wait_for_response;
+use crate::swap::now_ms;
+use crate::{layout, topic};
 
 const TOPIC: &str = "load";
+const MIRRORED_TOPIC: &str = "mirrored";
+const SOURCE_ID: &str = "q1Sh-9_ISia_zwGINzRvyQ";
 /// The records that the load generator writes to one partition in about three seconds.
 const RECORDS_PER_STEP: i64 = 500;
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
     let mut nodes = cluster::combined(context.directory, [Klamm; 3])?;
-    for node in &mut nodes {
+    let registry_ports: [u16; 3] = free_ports()?;
+    for (node, port) in nodes.iter_mut().zip(registry_ports) {
         node.klamm_binary = previous_klamm::binary();
+        node.own_properties = vec![(
+            "klamm.schema.registry.listeners".to_owned(),
+            format!("http://127.0.0.1:{port}"),
+        )];
     }
     let mut cluster = ReplicatedCluster::start(nodes, &ANONYMOUS_AUTHORIZATION)?;
     let mut state = StoredState::create(&mut cluster)?;
+    let source = start_source(context.directory)?;
+    run_mirror(&cluster, &format!("create main --source {}", source.address()))?;
+    extend_mirror(&source, &mut cluster)?;
+    let mut schema_count = 1;
+    extend_registry(registry_ports[0], &registry_ports, schema_count)?;
     let mut load = Load::start(&cluster, TOPIC, Workload::LowRate, context.directory)?;
     for (direction, binary) in [("upgrade", layout::klamm()), ("downgrade", previous_klamm::binary())] {
-        for index in 0..cluster.nodes.len() {
+        for (index, port) in registry_ports.into_iter().enumerate() {
             let step = format!("{direction} node {}", cluster.nodes[index].id);
             cluster.nodes[index].klamm_binary.clone_from(&binary);
             wait_for_writes(&mut cluster)?;
-            replace(&mut cluster, &mut load, &mut state, index, Klamm, &step).context(step)?;
+            replace(&mut cluster, &mut load, &mut state, index, Klamm, &step).context(step.clone())?;
+            extend_mirror(&source, &mut cluster).context(step.clone())?;
+            schema_count += 1;
+            extend_registry(port, &registry_ports, schema_count).context(step)?;
         }
     }
     load.finish()?.lines().for_each(|line| println!("  {line}"));
@@ -49,4 +71,55 @@ fn wait_for_writes(cluster: &mut ReplicatedCluster) -> Result<()> {
         ensure!(end >= target, "the load has stopped at offset {end}");
         Ok(())
     })
+}
+
+fn start_source(directory: &Path) -> Result<Member> {
+    let [port, controller_port] = free_ports()?;
+    let role = Role::Combined { controller_port };
+    let mut source = Member::new(Klamm, role, 1, port, &directory.join("source")).with_cluster_id(SOURCE_ID);
+    source.klamm_binary = previous_klamm::binary();
+    source.format(&Quorum::with_static_voters(&[&source]), &[])?;
+    source.start()?;
+    let topic =
+        json!({"name": MIRRORED_TOPIC, "numPartitions": 1, "replicationFactor": 1, "assignments": [], "configs": []});
+    topic::create_from_json(&mut source.connect()?, &topic, 30_000)?;
+    topic::wait_for_leaders(&mut source.connect()?, MIRRORED_TOPIC, 1)?;
+    Ok(source)
+}
+
+/// Appends a record to the source, and checks that the mirror has it and all earlier ones.
+fn extend_mirror(source: &Member, cluster: &mut ReplicatedCluster) -> Result<()> {
+    let batch = batches::keyless(Timestamp(now_ms()?), b"mirrored");
+    topic::produce(&mut source.connect()?, MIRRORED_TOPIC, 0, batch)?;
+    let end = topic::list_offset(&mut source.connect()?, 6, MIRRORED_TOPIC, 0, -1)?;
+    ensure!(end > 0, "the source has no record");
+    cluster.wait_for("the mirrored record", |cluster| {
+        let mut leader = cluster.leader(MIRRORED_TOPIC, 0)?.connect()?;
+        Ok(topic::list_offset(&mut leader, 6, MIRRORED_TOPIC, 0, -1)? == end)
+    })?;
+    run_mirror(cluster, "status main --wait")?;
+    run_mirror(cluster, "verify main")
+}
+
+fn run_mirror(cluster: &ReplicatedCluster, line: &str) -> Result<()> {
+    let tool = klamm::tool(&cluster.bootstrap().join(","), &format!("mirror {line}"));
+    tool.run_checked().map(drop)
+}
+
+/// Registers the schema that must get `id` through one node, and checks that every node serves all schemas under their IDs.
+fn extend_registry(writer_port: u16, ports: &[u16], id: u32) -> Result<()> {
+    let schema = json!({"type": "fixed", "name": format!("Schema{id}"), "size": id});
+    let body = json!({"schema": schema.to_string()}).to_string();
+    wait_for_response(
+        writer_port,
+        &format!("POST /subjects/s{id}/versions"),
+        &body,
+        &format!(r#""id":{id}"#),
+    )?;
+    for &port in ports {
+        for id in 1..=id {
+            wait_for_response(port, &format!("GET /schemas/ids/{id}"), "", &format!("Schema{id}"))?;
+        }
+    }
+    Ok(())
 }
