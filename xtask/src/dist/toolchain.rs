@@ -6,11 +6,11 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 
 use super::binary::Architecture;
 use super::files;
-use crate::{command, programs, target};
+use crate::{command, programs, root, target};
 
 /// The minor version of the oldest supported glibc, which is that of RHEL 8 and Debian 10.
 pub(super) const GLIBC_MINOR: u32 = 28;
@@ -45,6 +45,16 @@ pub(super) fn select_architectures(requested: &[Architecture]) -> Result<Vec<Arc
     Ok(selected)
 }
 
+/// Returns the replacements for the build machine's directories, which messages and assertions would otherwise embed in the binary.
+fn path_mappings() -> Result<[String; 3]> {
+    let cargo_home = std::env::var("CARGO_HOME").context("CARGO_HOME is not set; run this task as `cargo xtask`")?;
+    Ok([
+        format!("{cargo_home}=/cargo"),
+        format!("{}=/klamm", root().display()),
+        format!("{}=/target", target().display()),
+    ])
+}
+
 impl Toolchain {
     pub(crate) fn install(architecture: Architecture) -> Result<Self> {
         let platform = match architecture {
@@ -63,14 +73,20 @@ impl Toolchain {
     /// Builds the binary with the profile `dist` and these compiler options besides `RUSTFLAGS`, and returns its path.
     pub(super) fn build(&self, commit: &str, options: &[&str]) -> Result<PathBuf> {
         let mut cargo = self.cargo("build");
-        let mut all = self.linker_options()?;
+        let inherited = std::env::var("RUSTFLAGS").unwrap_or_default();
+        let mut all = Vec::from_iter(inherited.split_whitespace().map(str::to_owned));
+        all.extend(self.linker_options()?);
         all.extend(options.iter().map(|option| (*option).to_owned()));
-        if !all.is_empty() {
-            let inherited = std::env::var("RUSTFLAGS").unwrap_or_default();
-            all.splice(..0, inherited.split_whitespace().map(str::to_owned));
-            // This separator keeps paths with spaces intact.
-            cargo.env("CARGO_ENCODED_RUSTFLAGS", all.join("\x1f"));
-        }
+        let mappings = path_mappings()?;
+        all.extend(mappings.iter().map(|mapping| format!("--remap-path-prefix={mapping}")));
+        // This separator keeps paths with spaces intact.
+        cargo.env("CARGO_ENCODED_RUSTFLAGS", all.join("\x1f"));
+        let c_options = mappings.map(|mapping| format!("'-ffile-prefix-map={mapping}'"));
+        cargo
+            .env("CFLAGS", c_options.join(" "))
+            .env("CC_SHELL_ESCAPED_FLAGS", "1");
+        // Some C libraries embed the time of their compilation.
+        cargo.env("SOURCE_DATE_EPOCH", "0");
         cargo.args(["--profile", "dist", "--package", "klamm"]);
         command::execute(cargo.env("KLAMM_COMMIT", commit))?;
         let directory = target().join(BUILD_DIRECTORY).join(self.architecture.rust_target());
