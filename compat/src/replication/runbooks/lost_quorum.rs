@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 
 use super::operator::commands;
 use super::site::{FIRST_BROKER, PRODUCED, REPLICATED, Site, UNREPLICATED};
@@ -27,8 +27,15 @@ pub(super) fn run(site: &mut Site<'_>) -> Result<()> {
         operator.run_with_kills(inspect)?;
     }
     operator.set("CONFIG", nodes[0].properties_path().display());
-    operator.run_with_kills(plan)?;
-    operator.run_with_kills(execute)?;
+    // Two brokers have lost their metadata but not their partitions, so their reports cannot prove that they are current.
+    let refusal = operator.run(plan).map_err(|error| format!("{error:#}"));
+    ensure!(
+        refusal.as_ref().is_err_and(|error| error.contains("--trust-reports 5")),
+        "{refusal:?}"
+    );
+    for line in [plan, execute] {
+        operator.run_with_kills(&format!("{line} --trust-reports 5,6"))?;
+    }
     start_with_kill(&mut nodes[..1])?;
     for controller in &nodes[1..FIRST_BROKER] {
         let path = controller.properties_path();

@@ -71,7 +71,7 @@ enum Stage {
     /// The remaining segment groups, in reverse order.
     Copying {
         groups: Vec<Range<usize>>,
-        current: Option<SegmentGroup>,
+        current: Option<Box<SegmentGroup>>,
     },
 }
 
@@ -258,14 +258,14 @@ impl CleaningRound {
                 return Ok(CleaningStep::Finished(self.mapped_to));
             };
             let base_offset = segments[next.start].base_offset();
-            *current = Some(SegmentGroup {
+            *current = Some(Box::new(SegmentGroup {
                 cursor: ScanPosition {
                     segment: next.start,
                     position: 0,
                 },
                 segments: next,
                 writer: SegmentWriter::create(dir, base_offset, config.index_interval_bytes)?,
-            });
+            }));
         }
         let Some(group) = current else {
             return Ok(CleaningStep::Progress(0));

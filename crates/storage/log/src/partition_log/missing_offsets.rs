@@ -59,7 +59,7 @@ impl MissingOffsets {
         let mut expected = previous.base_offset();
         let mut is_sparse = false;
         previous.for_each_batch(&log.dir, 0..u32::MAX, |_, batch| {
-            expected = expected + i64::from(batch.records_count());
+            expected += i64::from(batch.records_count());
             is_sparse = batch.next_offset() != expected;
             Ok(!is_sparse)
         })?;
