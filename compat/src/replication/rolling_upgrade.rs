@@ -32,7 +32,8 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
     let mut nodes = cluster::combined(context.directory, [Klamm; 3])?;
-    let registry_ports: [u16; 3] = free_ports()?;
+    // The nodes will bind the first six free ports.
+    let [_, _, _, _, _, _, registry_ports @ ..]: [u16; 9] = free_ports()?;
     for (node, port) in nodes.iter_mut().zip(registry_ports) {
         node.klamm_binary = previous_klamm::binary();
         node.own_properties = vec![(
@@ -40,7 +41,12 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
             format!("http://127.0.0.1:{port}"),
         )];
     }
-    let mut cluster = ReplicatedCluster::start(nodes, &ANONYMOUS_AUTHORIZATION)?;
+    let properties = [
+        &ANONYMOUS_AUTHORIZATION[..],
+        &[("klamm.schema.registry.authentication", "optional")],
+    ]
+    .concat();
+    let mut cluster = ReplicatedCluster::start(nodes, &properties)?;
     let mut state = StoredState::create(&mut cluster)?;
     let source = start_source(context.directory)?;
     run_mirror(&cluster, &format!("create main --source {}", source.address()))?;
