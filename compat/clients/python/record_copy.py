@@ -66,12 +66,16 @@ def kill_after_commit():
 
 
 def read(topic):
+    """Reads each partition at least to its current end. The quota can still delay requests of the killed runs."""
     partitions = [TopicPartition(topic, index, 0) for index in range(12)]
-    count = sum(consumer.get_watermark_offsets(partition, TIMEOUT_SECONDS)[1] for partition in partitions)
+    ends = [consumer.get_watermark_offsets(partition, TIMEOUT_SECONDS)[1] for partition in partitions]
+    positions = [0] * len(partitions)
     consumer.assign(partitions)
-    for _ in range(count):
+    while any(position < end for position, end in zip(positions, ends, strict=True)):
         record = consumer.poll(TIMEOUT_SECONDS)
-        assert record is not None and record.error() is None, topic
+        assert record is not None and record.error() is None, (topic, positions, ends)
+        assert record.offset() == positions[record.partition()], (record.partition(), record.offset(), positions, ends)
+        positions[record.partition()] += 1
         yield record
 
 
