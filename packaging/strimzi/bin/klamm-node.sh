@@ -47,8 +47,9 @@ unset LOG_DIR
 unset KAFKA_HEAP_OPTS
 
 # A new pod has a new address. While DNS caches still have the old one, the node would join the ISR although clients and
-# other nodes cannot reach it. A restarted container keeps its address, and Strimzi's `rm /tmp/*` keeps the hidden marker.
-marker=$runtime/.klamm-dns-wait-done
+# other nodes cannot reach it. The hidden marker survives Strimzi's `rm /tmp/*` when a container restarts. Its name depends on
+# /etc/hosts, which has the pod's address, because a replaced sandbox changes that too.
+marker=$runtime/.klamm-dns-wait-done-$(cksum </etc/hosts 2>/dev/null | tr ' ' - || true)
 if [ "$1" = server ] && [ -n "${KUBERNETES_SERVICE_HOST:-}" ] && [ ! -e "$marker" ]; then
   seconds=${KLAMM_DNS_CACHE_SECONDS:-30}
   if [[ ! $seconds =~ ^[0-9]+$ ]]; then

@@ -2,10 +2,11 @@
 
 use std::fs;
 use std::process::Command;
+use std::sync::Mutex;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
 use super::certificates::Certificate;
@@ -16,7 +17,7 @@ use crate::command;
 pub(super) struct ControlPlane {
     pub(super) programs: Programs,
     authority: Certificate,
-    processes: Vec<Process>,
+    processes: Mutex<Vec<Process>>,
 }
 
 impl ControlPlane {
@@ -35,7 +36,7 @@ impl ControlPlane {
         let mut plane = Self {
             programs,
             authority: Certificate::authority("kubernetes-ca")?,
-            processes: Vec::new(),
+            processes: Mutex::default(),
         };
         plane.write_credentials()?;
         plane.spawn("etcd", &format!("--data-dir={} {ETCD}", scratch("etcd").display()))?;
@@ -95,18 +96,29 @@ impl ControlPlane {
         let deadline = Instant::now() + START_TIMEOUT;
         while !is_started(self) {
             ensure!(Instant::now() < deadline, "{goal} did not start");
-            for process in &mut self.processes {
-                let is_running = process.outcome()?.is_none();
-                ensure!(is_running, "{goal} did not start:\n{}", process.last_lines());
-            }
+            self.check_running().with_context(|| format!("{goal} did not start"))?;
             sleep(Duration::from_millis(500));
+        }
+        Ok(())
+    }
+
+    /// Fails if a program of Kubernetes has exited.
+    pub(super) fn check_running(&self) -> Result<()> {
+        for process in self.processes.lock().expect("a check has panicked").iter_mut() {
+            let is_running = process.outcome()?.is_none();
+            ensure!(
+                is_running,
+                "{} ends with:\n{}",
+                process.log.display(),
+                process.last_lines()
+            );
         }
         Ok(())
     }
 
     pub(super) fn spawn(&mut self, name: &str, arguments: &str) -> Result<()> {
         let process = Process::start(name, Command::new(name).args(arguments.split_whitespace()))?;
-        self.processes.push(process);
+        self.processes.get_mut().expect("a check has panicked").push(process);
         Ok(())
     }
 

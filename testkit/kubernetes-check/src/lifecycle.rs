@@ -39,22 +39,15 @@ pub(super) fn run(plane: &ControlPlane) -> Result<()> {
         namespace.replace_volume("klamm-broker-0")?;
         namespace.unblock("klamm-broker-0")
     })?;
-    life.stop_all("stop", |namespace| {
-        namespace
-            .kubectl("scale statefulset klamm-broker --replicas=0")
-            .map(drop)
-    })?;
-    life.step("start", 4, |namespace| {
-        namespace
-            .kubectl("scale statefulset klamm-broker --replicas=4")
-            .map(drop)
-    })?;
+    life.uninstall("stop")?;
+    let options = format!("{changed} --set brokers.replicas=4");
+    life.step("start", 4, |namespace| deploy(namespace, &options))?;
     life.producer.stop(&mut life.namespace)?;
     for producer in [&plaintext_producer, &life.producer] {
         life.client.verify(&life.namespace, producer)?;
     }
     life.producer = life.client.produce(&mut life.namespace, "last")?;
-    life.stop_all("uninstall", |namespace| helm::run(namespace, "uninstall klamm"))?;
+    life.uninstall("uninstall")?;
     life.check_logs();
     ensure!(life.violations.is_empty(), "{}", life.violations.join("\n"));
     Ok(())
@@ -84,9 +77,7 @@ impl<'a> Lifecycle<'a> {
         set_tls_secret(&self.namespace, &authority, "tls", "tls")?;
         plane.set_secret("lifecycle", "users", &json!({"shop": "secret"}))?;
         plane.set_secret("lifecycle", "node-users", &json!({"node": "other"}))?;
-        self.stop_all("uninstall before TLS and SCRAM", |namespace| {
-            helm::run(namespace, "uninstall klamm")
-        })?;
+        self.uninstall("uninstall before TLS and SCRAM")?;
         self.producer.kill()?;
         deploy(&mut self.namespace, SECURED)?;
         self.client = Client::with_sasl(&self.namespace, &authority, "SCRAM-SHA-512", "shop", "secret")?;
@@ -132,13 +123,13 @@ impl<'a> Lifecycle<'a> {
         Ok(pause)
     }
 
-    /// Runs an `action` that stops all pods, and checks that each has shut down cleanly.
-    fn stop_all(&mut self, name: &str, action: impl FnOnce(&mut Namespace<'_>) -> Result<()>) -> Result<()> {
+    /// Uninstalls the release, and checks that each pod has shut down cleanly.
+    fn uninstall(&mut self, name: &str) -> Result<()> {
         let namespace = &mut self.namespace;
         let nodes = namespace.pods.current().filter(|pod| pod.is_node());
         let volumes = Vec::from_iter(nodes.map(|pod| namespace.volume_directory(pod.name())));
         let start = Instant::now();
-        action(namespace)?;
+        helm::run(namespace, "uninstall klamm")?;
         namespace.wait_for(name, |namespace| Ok(!namespace.pods.current().any(|pod| pod.is_node())))?;
         let duration = start.elapsed();
         namespace.report(&format!("{name} took {} s", duration.as_secs()));

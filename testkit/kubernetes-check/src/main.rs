@@ -87,6 +87,7 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("chart under the pruning of Argo CD", pruning::run),
     ("chart expanding its volumes", chart::volume_expansion),
     ("chart with a lost quorum", safety::lost_quorum),
+    ("chart deleting its last ready broker", safety::last_ready_broker),
     ("chart with an invalid property", safety::invalid_property),
     ("chart growing from one broker", safety::growth),
     ("chart rolling back to 0.2.0", safety::rollback),
@@ -142,6 +143,11 @@ fn run_in_parallel(plane: &ControlPlane, scenarios: &[&(&'static str, Scenario)]
         let workers = Vec::from_iter((0..PARALLEL_SCENARIOS).map(|_| scope.spawn(work)));
         while !workers.iter().all(|worker| worker.is_finished()) {
             pod_history::keep_logs();
+            if let Err(error) = plane.check_running() {
+                // The scenarios would only wait for their timeouts. The exit also ends all other processes in the namespace.
+                eprintln!("a program of Kubernetes has exited: {error:#}");
+                std::process::exit(1);
+            }
             thread::sleep(Duration::from_millis(200));
         }
         let results = workers.into_iter().map(|worker| worker.join());

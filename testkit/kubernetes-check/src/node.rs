@@ -90,6 +90,8 @@ fn start_kubelet(plane: &mut ControlPlane) -> Result<()> {
         "volumePluginDir": scratch("volume-plugins"),
         // With the default of a minute, the scenarios would mostly wait for changed ConfigMaps and Secrets.
         "syncFrequency": "15s",
+        // Without cgroups, the kubelet 1.34 can crash in its code for resizing a pod.
+        "featureGates": {"InPlacePodVerticalScaling": false},
         // The remaining settings keep the kubelet from managing the host's resources.
         "cgroupsPerQOS": false,
         "enforceNodeAllocatable": [],

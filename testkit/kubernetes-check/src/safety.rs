@@ -43,6 +43,21 @@ pub(super) fn lost_quorum(plane: &ControlPlane) -> Result<()> {
     read_records(&client)
 }
 
+/// The only ready broker must wait for one that is still starting, because without volumes it has the only copy.
+pub(super) fn last_ready_broker(plane: &ControlPlane) -> Result<()> {
+    const VALUES: &str = "--set brokers.replicas=2,brokers.persistence.enabled=false \
+        --set controllers.dedicated=true,controllers.replicas=1 --set config.default\\.replication\\.factor=2";
+    let namespace = &mut Namespace::create(plane, "last-ready")?;
+    deploy(namespace, VALUES)?;
+    let client = Client::new(namespace, "client", &bootstrap(namespace), "")?;
+    write_records(namespace, &client)?;
+    PODS[..2].iter().try_for_each(|name| namespace.delete(name))?;
+    namespace.wait_for_ready(3)?;
+    client.status()?;
+    read_records(&client)?;
+    namespace.expect_no_failed_hook()
+}
+
 /// An invalid value must abort the upgrade. Without the hooks, it must reach only the first pod that is replaced.
 pub(super) fn invalid_property(plane: &ControlPlane) -> Result<()> {
     const INVALID: &str = r"--set config.log\.retention\.hours=7d";

@@ -62,7 +62,7 @@ wait_for_dns() {
     fi
     sleep 1
   done
-  : >"$RUNTIME/resolved"
+  : >"$RUNTIME/resolved-$CHART_POD_IP"
 }
 
 # Formats an empty volume. Klamm decides whether the node founds the quorum or joins it, and waits until it has the evidence.
@@ -88,8 +88,8 @@ if [ -v CHART_PROPERTIES ] || [ ! -s "$PROPERTIES" ]; then
   properties=${CHART_PROPERTIES:-$(<"$MOUNTS/chart/server.properties")}$'\n'$(node_properties)
   write_secret server.properties "$properties"
 fi
-# A restarted container keeps its address.
-if ((${CHART_DNS_CACHE_SECONDS:-0} > 0)) && [ ! -e "$RUNTIME/resolved" ]; then
+# A restarted container keeps its address, unless Kubernetes has also replaced the pod's sandbox.
+if ((${CHART_DNS_CACHE_SECONDS:-0} > 0)) && [ ! -e "$RUNTIME/resolved-$CHART_POD_IP" ]; then
   run_until_terminated wait_for_dns
 fi
 if ! is_formatted || [ -e "$PAUSE_FILE" ]; then

@@ -19,18 +19,7 @@ spec:
     - {name: tcp-internal, port: 9094, targetPort: tcp-internal}
     - {name: http-metrics, port: 9404, targetPort: http-metrics}
 ---
-# This name resolves only while a broker is ready and not being deleted, so the preStop hook can detect that all brokers stop.
-apiVersion: v1
-kind: Service
-metadata:
-  {{- include "klamm.metadata" (dict "root" . "suffix" "-ready") | nindent 2 }}
-spec:
-  clusterIP: None
-  selector:
-    {{- $brokerLabels | nindent 4 }}
-  ports:
-    - {name: tcp-client, port: 9092, targetPort: tcp-client}
----
+# The preStop hook detects an uninstall by the deletion of this Service.
 apiVersion: v1
 kind: Service
 metadata:

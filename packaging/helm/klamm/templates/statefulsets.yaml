@@ -86,7 +86,7 @@ spec:
             {{- $settings := dict
               "POOL" $pool
               "DOMAIN" (include "klamm.domain" $)
-              "READY_BROKERS" (printf "%s-ready.%s.svc.%s" (include "klamm.fullname" $) $.Release.Namespace $.Values.clusterDomain)
+              "SERVICE" (printf "%s.%s.svc.%s" (include "klamm.fullname" $) $.Release.Namespace $.Values.clusterDomain)
               "DNS_CACHE_SECONDS" (include "klamm.dnsCacheSeconds" $)
               "FIRST_ID" (include "klamm.firstId" $pool)
               "SAFE_TO_STOP_SECONDS" (int $.Values.rollingUpdate.safeToStopSeconds) }}
