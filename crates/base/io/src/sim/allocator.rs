@@ -49,3 +49,23 @@ fn count_allocation() {
 thread_local! {
     static ALLOCATIONS: Cell<u64> = const { Cell::new(0) };
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn blocks_are_counted_and_keep_their_contents() {
+        let [small, large] = [16, 64].map(|size| Layout::from_size_align(size, 16).unwrap());
+        let before = CountingAllocator::allocations();
+        // SAFETY: each block is accessed within its size and freed once, with its latest layout.
+        unsafe {
+            let zeroed = CountingAllocator.alloc_zeroed(small);
+            let grown = CountingAllocator.realloc(zeroed, small, large.size());
+            assert_eq!(grown.cast::<u128>().read(), 0);
+            CountingAllocator.dealloc(grown, large);
+            CountingAllocator.dealloc(CountingAllocator.alloc(small), small);
+        }
+        assert_eq!(CountingAllocator::allocations(), before + 3);
+    }
+}
