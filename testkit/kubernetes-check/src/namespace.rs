@@ -123,10 +123,15 @@ impl<'a> Namespace<'a> {
     pub(super) fn crash(&mut self, name: &str) -> Result<()> {
         self.block(name)?;
         self.pods.expect_kill(name);
-        let container = text(&self.pod(name)?.container()["containerID"]).trim_start_matches("containerd://");
-        run_ctr(&["tasks", "kill", "--signal=KILL", container])?;
+        self.signal(name, "KILL")?;
         let pod = (self.plane).delete(&self.path(&format!("pods/{name}?gracePeriodSeconds=0")))?;
         self.wait_until_gone(&pod)
+    }
+
+    /// Sends a signal to the node of a pod.
+    pub(super) fn signal(&self, name: &str, signal: &str) -> Result<()> {
+        let container = text(&self.pod(name)?.container()["containerID"]).trim_start_matches("containerd://");
+        run_ctr(&["tasks", "kill", &format!("--signal={signal}"), container]).map(drop)
     }
 
     /// Keeps the next pod of this name pending.
@@ -179,7 +184,7 @@ impl<'a> Namespace<'a> {
         self.plane.patch(&path, &changes).map(drop)
     }
 
-    fn wait_until_gone(&mut self, deleted: &Value) -> Result<()> {
+    pub(super) fn wait_until_gone(&mut self, deleted: &Value) -> Result<()> {
         let metadata = &deleted["metadata"];
         self.wait_for(&format!("{} to stop", metadata["name"]), |namespace| {
             Ok(namespace.pods.current().all(|pod| pod.uid() != metadata["uid"]))

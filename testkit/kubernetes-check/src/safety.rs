@@ -1,6 +1,7 @@
 //! The chart's scenarios in which a mistake would cost data, durability or the quorum.
 
-use std::fs;
+use std::time::Duration;
+use std::{fs, thread};
 
 use anyhow::{Result, ensure};
 
@@ -51,7 +52,14 @@ pub(super) fn last_ready_broker(plane: &ControlPlane) -> Result<()> {
     deploy(namespace, VALUES)?;
     let client = Client::new(namespace, "client", &bootstrap(namespace), "")?;
     write_records(namespace, &client)?;
-    PODS[..2].iter().try_for_each(|name| namespace.delete(name))?;
+    namespace.delete(PODS[0])?;
+    let last = plane.delete(&namespace.path(&format!("pods/{}", PODS[1])))?;
+    // The hook must also wait while its queries time out.
+    thread::sleep(Duration::from_secs(3));
+    namespace.signal(PODS[1], "STOP")?;
+    thread::sleep(Duration::from_secs(26));
+    namespace.signal(PODS[1], "CONT")?;
+    namespace.wait_until_gone(&last)?;
     namespace.wait_for_ready(3)?;
     client.status()?;
     read_records(&client)?;
