@@ -18,6 +18,8 @@ pub struct LogSummary {
     pub end: Offset,
     /// Whether a power loss may have left a gap, because the broker does not sync a segment when it rolls it.
     may_have_gap: bool,
+    /// Whether the log is known to have no records, because it starts at its end.
+    is_empty: bool,
     /// The last leader epochs that have records, with their start offsets, in increasing order.
     epochs: Vec<(LeaderEpoch, Offset)>,
 }
@@ -39,12 +41,18 @@ impl LogSummary {
         Self {
             end,
             may_have_gap: false,
+            is_empty: false,
             epochs,
         }
     }
 
     pub fn with_gaps_unknown(self, may_have_gap: bool) -> Self {
         Self { may_have_gap, ..self }
+    }
+
+    pub fn with_start(self, start: Offset) -> Self {
+        let is_empty = self.end > Offset::ZERO && start >= self.end;
+        Self { is_empty, ..self }
     }
 
     /// Returns the leader epoch of the last record, or `None` if the log is empty or has an old message format.
@@ -72,7 +80,9 @@ impl LogSummary {
     /// Returns whether this log provably has every record of `other`. An epoch that this summary no longer lists proves nothing.
     pub fn contains(&self, other: &Self) -> bool {
         let has_last_record = |epoch| self.end >= other.end && self.epoch_before(other.end) == Some(epoch);
-        other.end == Offset::ZERO || other.last_epoch().is_some_and(has_last_record)
+        other.end == Offset::ZERO
+            || (other.is_empty && self.end >= other.end)
+            || other.last_epoch().is_some_and(has_last_record)
     }
 
     fn is_more_complete_than(&self, other: &Self) -> bool {
@@ -87,8 +97,10 @@ impl LogSummary {
         out.i64(self.end.0);
         out.i8(0);
         out.i8(self.may_have_gap.into());
-        out.i8(self.epochs.len() as i8);
-        for (epoch, start) in &self.epochs {
+        // An epoch that starts at the end marks an empty log. Release 0.4.0 ignores it.
+        let marker = self.is_empty.then_some((LeaderEpoch::NONE, self.end));
+        out.i8(self.epochs.len() as i8 + i8::from(self.is_empty));
+        for (epoch, start) in self.epochs.iter().chain(&marker) {
             out.i32(epoch.0);
             out.i64(start.0);
         }
@@ -105,7 +117,13 @@ impl LogSummary {
         for _ in 0..input.i8().ok()? {
             epochs.push((LeaderEpoch(input.i32().ok()?), read_offset(input)?));
         }
-        Some(Self::new(end, epochs.into_iter()).with_gaps_unknown(may_have_gap))
+        let is_empty = epochs.last() == Some(&(LeaderEpoch::NONE, end));
+        let summary = Self::new(end, epochs.into_iter());
+        Some(Self {
+            may_have_gap,
+            is_empty,
+            ..summary
+        })
     }
 }
 
@@ -154,3 +172,27 @@ impl<'a> LogRanking<'a> {
 }
 
 const EPOCHS_MAX: usize = 8;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_longer_log_replaces_an_empty_one_but_not_one_with_unknown_epochs() {
+        let longer = LogSummary::new(Offset(8), [(LeaderEpoch(0), Offset(1))].into_iter());
+        let nodes = [NodeId(1), NodeId(2)];
+        let ranking = LogRanking {
+            replicas: &nodes,
+            isr: &[],
+            last_known_elr: &nodes[..1],
+        };
+        for (start, end, expected) in [(1, 1, 2), (0, 1, 1), (9, 9, 1)] {
+            let first = LogSummary::new(Offset(end), std::iter::empty()).with_start(Offset(start));
+            let mut out = Encoder::new();
+            first.encode(&mut out);
+            assert_eq!(LogSummary::decode(&mut Decoder::new(&out.into_vec())).unwrap(), first);
+            let log_of = |node| Some(if node == nodes[0] { &first } else { &longer });
+            assert_eq!(ranking.most_complete(&log_of), Some(NodeId(expected)), "{first:?}");
+        }
+    }
+}

@@ -146,7 +146,7 @@ impl Partition {
             .entries()
             .iter()
             .map(|entry| (entry.epoch, entry.start_offset));
-        Some(LogSummary::new(end, epochs))
+        Some(LogSummary::new(end, epochs).with_start(log.log_start_offset()))
     }
 
     /// Returns the log start offset, or `None` while the log is offline.
