@@ -368,11 +368,13 @@ impl LogOpener {
             opened = self.open_log(opening, progress);
         }
         let parent = directory.log_dir().path();
+        // Startup waits for every opening, and a log that is assigned to this directory cannot choose another one.
+        let may_wait_for_space = || opening.assigned != Some(directory.id()) || self.metadata.lock().is_complete();
         let mut log = match opened {
             Ok(log) => log,
             // Do not log this error: running out of file descriptors is already logged where it occurs.
             Err(LogError::OutOfDescriptors { .. }) => return Err(OpenError::Postponed),
-            Err(e) if e.is_out_of_space() && !was_found => {
+            Err(e) if e.is_out_of_space() && !was_found && may_wait_for_space() => {
                 self.directories.warn_disk_full(&e);
                 return Err(OpenError::DiskFull(directory.id()));
             }
