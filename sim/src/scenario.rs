@@ -133,11 +133,19 @@ impl Scenario {
             reason = self.cluster.failed() => return world.verdict.report("liveness", reason),
             () = liveness::check(&world, &self.cluster, &mut self.checker, &self.random) => {}
         }
-        let strays = checkers::leftovers::strays(&world, &self.cluster);
+        let mut strays = checkers::leftovers::strays(&world, &self.cluster);
         for stop_kind in [StopKind::Clean, StopKind::Kill] {
             if !world.verdict.is_violated() {
                 let node = self.cluster.pick(&self.random);
+                let earlier_stops = world.history.lock().stops.len();
                 self.restart(node, stop_kind, Duration::ZERO).await;
+                // A power loss during the start can take the topic ID of a log that was never flushed.
+                if world.history.lock().stops[earlier_stops..]
+                    .iter()
+                    .any(|stop| stop.stop_kind >= StopKind::PowerLoss)
+                {
+                    strays = checkers::leftovers::strays(&world, &self.cluster);
+                }
             }
         }
         if !world.verdict.is_violated() {
