@@ -28,7 +28,8 @@ pub(super) fn lost_quorum(plane: &ControlPlane) -> Result<()> {
     wait_for_output(namespace, PODS[0], "node 2 has metadata")?;
 
     apply(namespace, "--set controllers.recovery=true")?;
-    namespace.kubectl("delete pod -l app.kubernetes.io/instance=klamm --timeout=2m")?;
+    namespace.pods.expect_kill(PODS[2]);
+    namespace.kubectl("delete pod -l app.kubernetes.io/instance=klamm --grace-period=10 --timeout=2m")?;
     for name in PODS {
         wait_for_output(namespace, name, "the node does not start")?;
     }
