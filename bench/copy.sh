@@ -45,5 +45,6 @@ for count in $((records / 4)) "$records"; do
     measure "kcat -P" 6 "$kcat_writes <'$input'"
     measure "klamm copy" 6 "'$klamm' copy $source \$TOPIC -b $server"
     measure "klamm copy --repartition" 12 "'$klamm' copy $source \$TOPIC -b $server --repartition"
-    measure "kcat -C | kcat -P" 12 "$kcat_reads | $kcat_writes"
+    measure "kcat pipe, defaults" 12 "kcat -C -b $server -t $source -K'|' -e -q | $kcat_writes"
+    measure "kcat pipe, tuned" 12 "$kcat_reads | $kcat_writes"
 done
