@@ -96,4 +96,5 @@ const RESTORED: &str = "operator-restored";
 const VERIFY: &str = "verify --deep";
 const GC: &str = "gc --execute --min-age-hours 0";
 const GC_OF_LIVE_TOPIC: &str = "gc --execute --min-age-hours 0 --topic-id {id}";
-const RESTORE: &str = "restore --topic-id {id} --rename {name} --execute";
+/// Without the count, a restore that is killed before both partitions have uploads asks its operator to add the second.
+const RESTORE: &str = "restore --topic-id {id} --rename {name} --partitions 2 --execute";
