@@ -33,5 +33,5 @@ jobs:
         with:
           name: ${{ matrix.check }}
           path: |
-            target/release-check/*.json
+            target/release-check/*.jsonl
             fuzz/artifacts

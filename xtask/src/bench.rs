@@ -1,12 +1,13 @@
 //! `cargo xtask bench`: builds the release binary, then benchmarks both the node and Apache Kafka. A short run only checks
 //! that every workload works. With `--render`, `--bootstrap-server` or `KLAMM_BINARY`, only the benchmark harness is built.
 
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::Result;
 
 use crate::variant::{self, Variant};
-use crate::{command, lock};
+use crate::{command, compat, lock};
 
 /// The cargo arguments that select the benchmarks of the authorizer and of the planner.
 const EXAMPLES: [&str; 4] = [
@@ -24,19 +25,25 @@ pub(crate) struct Options {
 }
 
 pub(crate) fn run(options: &Options) -> Result<()> {
-    let arguments: Vec<&str> = options.arguments.iter().map(String::as_str).collect();
-    measure(&arguments)
-}
-
-pub(crate) fn measure(arguments: &[&str]) -> Result<()> {
-    let is_external = arguments.iter().any(|word| word.starts_with("--bootstrap-server"));
-    if !is_external && !arguments.contains(&"--render") && std::env::var_os("KLAMM_BINARY").is_none() {
-        let build = ["build", "--release"];
-        command::execute(command::cargo().args(build).args(["--package", "klamm"]))?;
-        command::execute(command::cargo().args(build).args(EXAMPLES))?;
+    let arguments = &options.arguments;
+    let needs_no_node = |word: &String| word.starts_with("--bootstrap-server") || word == "--render";
+    if !arguments.iter().any(needs_no_node) && std::env::var_os("KLAMM_BINARY").is_none() {
+        compat::build_node()?;
+        build_examples()?;
     }
     build_harness()?;
     execute(harness().args(arguments))
+}
+
+/// Runs every workload once at a small size with this binary.
+pub(crate) fn run_short(node: &Path) -> Result<()> {
+    build_examples()?;
+    build_harness()?;
+    execute(harness().arg("--short").env("KLAMM_BINARY", node))
+}
+
+fn build_examples() -> Result<()> {
+    command::execute(command::cargo().args(["build", "--release"]).args(EXAMPLES))
 }
 
 /// Runs a command from [`harness`]. All runs use the same ports and directories, so they run one at a time.

@@ -8,6 +8,7 @@ mod apis;
 mod background;
 mod bench;
 mod check;
+mod checkout;
 mod codegen;
 mod command;
 mod compat;
@@ -23,9 +24,7 @@ mod package_tests;
 mod portability;
 mod programs;
 mod raft_sim;
-mod release_check;
-mod release_report;
-mod release_seeds;
+mod release;
 mod sim;
 mod steps;
 mod system_test;
@@ -72,7 +71,7 @@ enum Task {
     /// Lint the shell, Go, Python, JavaScript and Java files
     Lint,
     /// Before a release: the tests, fresh seeds, all short compatibility cases and the packages; `--only` selects long checks
-    ReleaseCheck(release_check::Options),
+    ReleaseCheck(release::Options),
     /// Simulate a node under faults: `--seeds N`, or `--seed S` for one
     Sim(sim::Options),
     /// The checks that need a JVM, a browser, root or tools other than cargo
@@ -96,7 +95,7 @@ fn main() -> ExitCode {
         Task::Fuzz(options) => fuzz::run(&options),
         Task::KubernetesCheck(options) => kubernetes_check::run(&options),
         Task::Lint => lint::run(),
-        Task::ReleaseCheck(options) => release_check::run(&options),
+        Task::ReleaseCheck(options) => release::run(&options),
         // The simulator's exit code identifies the kind of failure.
         Task::Sim(options) => return sim::run(&options),
         Task::SystemTest(options) => system_test::run(&options),

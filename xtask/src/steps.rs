@@ -11,6 +11,8 @@ use anyhow::{Context, Result, ensure};
 pub(crate) trait Journal: Send + Sync {
     /// Returns whether the step need not run again.
     fn has_passed(&self, step: &str) -> bool;
+    /// Returns whether this run leaves a step to a later one.
+    fn omits(&self, step: &str) -> bool;
     /// A step that has started and has no result counts as failed.
     fn record_start(&self, step: &str) -> Result<()>;
     fn record(&self, step: &str, has_passed: bool) -> Result<()>;
@@ -125,7 +127,10 @@ impl Steps {
     /// the end.
     pub(crate) fn attempt(&mut self, name: &str, step: impl FnOnce() -> Result<()>) {
         if self.journal.as_ref().is_some_and(|journal| journal.has_passed(name)) {
-            return self.skip(&format!("{name}, which has passed for this commit"));
+            return self.skip(&format!("{name}, which has passed"));
+        }
+        if self.journal.as_ref().is_some_and(|journal| journal.omits(name)) {
+            return self.skip(name);
         }
         if let Err(e) = self.require(name, step) {
             eprintln!("xtask: {e:#}");
@@ -166,6 +171,10 @@ mod tests {
             step.starts_with("old")
         }
 
+        fn omits(&self, step: &str) -> bool {
+            step.starts_with("later")
+        }
+
         fn record_start(&self, _: &str) -> Result<()> {
             Ok(())
         }
@@ -176,12 +185,13 @@ mod tests {
     }
 
     #[test]
-    fn a_journal_skips_only_the_attempts_that_have_passed() {
+    fn a_journal_skips_only_the_attempts_that_have_passed_or_that_it_omits() {
         let (journal, recorded) = channel::<String>();
         let mut steps = Steps::default();
         steps.set_journal(Some(Arc::new(journal)));
         assert_eq!(steps.require("old build", || Ok(7)).unwrap(), 7);
         steps.attempt("old case", || panic!("the step ran again"));
+        steps.attempt("later case", || panic!("the step was not omitted"));
         steps.attempt("first", || Err(anyhow!("injected")));
         steps.attempt("second", || Ok(()));
         assert_eq!(

@@ -30,7 +30,7 @@ pub(crate) use self::image::native_name as image_name;
 pub(crate) use self::packages::{Packages, hash_packages, packaged_architectures};
 pub(crate) use self::toolchain::Toolchain;
 use crate::steps::Steps;
-use crate::{command, lock, root, target};
+use crate::{checkout, command, lock, root, target};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const CHECKSUMS: &str = "SHA256SUMS";
@@ -192,19 +192,14 @@ fn package_kubernetes(release: &Release) -> Result<()> {
 
 /// Returns the abbreviated commit, with the suffix `-dirty` if the checkout has uncommitted changes.
 fn describe_commit() -> Result<String> {
-    let is_dirty = !git(&["status", "--porcelain"])?.is_empty();
-    Ok(git(&["rev-parse", "--short=12", "HEAD"])? + if is_dirty { "-dirty" } else { "" })
-}
-
-fn git(arguments: &[&str]) -> Result<String> {
-    command::output("git", arguments).map(|text| text.trim().to_owned())
+    Ok(checkout::head()? + if checkout::is_clean()? { "" } else { "-dirty" })
 }
 
 impl Release {
     fn start() -> Result<Self> {
         let time = match std::env::var("SOURCE_DATE_EPOCH") {
             Ok(time) => time,
-            Err(_) => git(&["log", "-1", "--format=%ct"])?,
+            Err(_) => checkout::git(&["log", "-1", "--format=%ct"])?,
         };
         let staging = target().join(STAGING);
         files::remove(&staging)?;

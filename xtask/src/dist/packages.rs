@@ -1,5 +1,4 @@
 //! The finished packages in `target/dist`. A release check tests these files, and the binary that it extracts from them.
-//! It never builds them, because a new build has another binary and would discard the results for the old one.
 
 use std::fs;
 use std::path::PathBuf;
@@ -7,8 +6,8 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, ensure};
 
 use super::binary::Architecture;
-use super::{CHECKSUMS, STAGING, VERSION, describe_commit, directory, files, toolchain};
-use crate::{command, lock, target};
+use super::{CHECKSUMS, STAGING, VERSION, directory, files, toolchain};
+use crate::{checkout, command, lock, target};
 
 /// The file with the commit from which `dist` has compiled the packages, and their hash.
 const ORIGIN: &str = ".origin";
@@ -58,16 +57,16 @@ impl Packages {
         Ok(Self { hash, node })
     }
 
-    /// Like [`Self::open`], but fails unless `dist` has compiled the packages from the current commit.
+    /// Like [`Self::open`], but fails unless `dist` has compiled the packages from a commit with the current product.
     pub(crate) fn open_current() -> Result<Self> {
         let packages = Self::open()?;
         let origin = fs::read_to_string(directory().join(ORIGIN)).unwrap_or_default();
         let built = origin.strip_suffix(&format!(" {}\n", packages.hash));
         let built = built.unwrap_or("an unknown commit");
-        let commit = describe_commit()?;
+        let product = checkout::product_commit("HEAD")?;
         ensure!(
-            built == commit,
-            "the packages in target/dist were built from {built}, not from {commit}; run `cargo xtask dist`"
+            checkout::product_commit(built).is_ok_and(|commit| commit == product),
+            "the packages in target/dist were built from {built}, but the product is that of {product}; run `cargo xtask dist`"
         );
         Ok(packages)
     }

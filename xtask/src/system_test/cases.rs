@@ -11,7 +11,7 @@ use anyhow::{Result, ensure};
 use self::Group::{Applications, Remaining, Safety, Security, Storage, Suite};
 use crate::background::Background;
 use crate::steps::{Journal, Steps, run_recorded};
-use crate::{command, compat, test};
+use crate::{command, compat, root, test};
 
 pub(crate) const VERSIONS: [&str; 2] = [DEFAULT, NEWEST];
 /// The versions with which a release check replaces every node of a cluster.
@@ -125,6 +125,8 @@ const EXPERIMENTS: [&str; 4] = ["gray-failures", "history-", "false-alarms-", "b
 const UPGRADE: &str = "rolling-upgrade";
 
 const KAFKA_SUITE: &str = "kafka-suite";
+/// The number of steps in which a release check runs all of Apache Kafka's tests.
+const SUITE_PIECES: usize = 8;
 const DAMAGE: &str = "damage";
 
 /// Long cases whose result against Klamm does not depend on the selected version of Apache Kafka. The Kafka suite chooses its
@@ -336,7 +338,7 @@ fn run_slot(
 }
 
 /// Runs the full form of every case. The cases that share a node are one step, because their time limits assume a warm JVM.
-pub(super) fn run_all(steps: &mut Steps, against: Against, version: &str) -> Result<()> {
+pub(super) fn run_all(steps: &mut Steps, node: &Path, against: Against, version: &str) -> Result<()> {
     let skipped = match (against, version) {
         (Against::Klamm, NEWEST) => VERSION_INDEPENDENT,
         // The damage matrix was recorded with the newest version.
@@ -357,15 +359,37 @@ pub(super) fn run_all(steps: &mut Steps, against: Against, version: &str) -> Res
         } else {
             "the cases that share a node"
         };
-        let step = format!(
-            "compat: {title} against {}, with Apache Kafka {version}",
-            against.name()
-        );
-        steps.attempt(&step, || {
-            command::execute(compat::harness().args(selection).arg("--exact").args(&names))
-        });
+        let mut harness = compat::harness();
+        harness.args(selection).arg("--exact").args(&names);
+        harness.env("KLAMM_COMPAT_BINARY", node).envs([test::REQUIRE_FAULTS]);
+        if title == KAFKA_SUITE {
+            for (index, classes) in suite_pieces()?.iter().enumerate() {
+                let step = format!("compat: {title}, piece {} of {SUITE_PIECES}", index + 1);
+                steps.attempt(&step, || command::execute(harness.env("KAFKA_SUITE_FILTER", classes)));
+            }
+        } else {
+            let step = format!(
+                "compat: {title} against {}, with Apache Kafka {version}",
+                against.name()
+            );
+            steps.attempt(&step, || command::execute(&mut harness));
+        }
     }
     Ok(())
+}
+
+/// Distributes the classes of Apache Kafka's tests evenly, so that each piece has some that run next to the others.
+fn suite_pieces() -> Result<[String; SUITE_PIECES]> {
+    let mut pieces = [const { String::new() }; SUITE_PIECES];
+    // The classes of a release share a JVM, so a piece has only one release.
+    for (release, pieces) in VERSIONS.iter().zip(pieces.chunks_mut(SUITE_PIECES / VERSIONS.len())) {
+        let list = std::fs::read_to_string(root().join(format!("compat/kafka-suite/{release}/classes.txt")))?;
+        let classes = list.lines().filter_map(|line| line.split_whitespace().next());
+        for (index, class) in classes.filter(|word| !word.starts_with('#')).enumerate() {
+            pieces[index % pieces.len()].extend([class, " "]);
+        }
+    }
+    Ok(pieces)
 }
 
 fn short(version: &str, node: &Path) -> Command {
@@ -400,13 +424,28 @@ mod tests {
 
     #[test]
     fn the_ci_classes_share_one_jvm_and_have_no_expected_failure() {
-        let read = |name: &str| std::fs::read_to_string(crate::root().join("compat/kafka-suite").join(name)).unwrap();
+        let read = |name: &str| std::fs::read_to_string(root().join("compat/kafka-suite").join(name)).unwrap();
         let classes = read(&format!("{NEWEST}/classes.txt"));
         let failures = read("expected-failures.txt");
         for class in CI_SUITE_CLASSES {
             assert!(classes.contains(&format!(".{class} method")), "{class}");
             assert!(!failures.contains(&format!(".{class}#")), "{class}");
         }
+    }
+
+    #[test]
+    fn the_pieces_of_the_suite_have_each_class_once() {
+        let read = |release| std::fs::read_to_string(root().join(format!("compat/kafka-suite/{release}/classes.txt")));
+        let lists = VERSIONS.map(|release| read(release).unwrap()).concat();
+        let count = lists
+            .lines()
+            .filter(|line| line.starts_with(char::is_alphabetic))
+            .count();
+        let pieces = suite_pieces().unwrap();
+        let classes: Vec<&str> = pieces.iter().flat_map(|piece| piece.split_whitespace()).collect();
+        assert_eq!(classes.len(), count);
+        assert_eq!(std::collections::BTreeSet::from_iter(classes).len(), count);
+        assert!(pieces.iter().all(|piece| !piece.is_empty()));
     }
 
     #[test]

@@ -96,17 +96,14 @@ pub(crate) fn run_short_cases(steps: &mut Steps, node: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Checks the release binary. Other parts of a release check run the cases and build the fuzz targets.
-pub(crate) fn run_for_release(steps: &mut Steps) -> Result<()> {
-    let node = &target().join("release/klamm");
-    steps.require("build the node", compat::build_node)?;
-    steps.require("build the compat harness", compat::build_harness)?;
+/// Runs the checks that are not cases. Other parts of a release check run the cases and build the fuzz targets.
+pub(crate) fn run_for_release(steps: &mut Steps, node: &Path) -> Result<()> {
     steps.require("install Apache Kafka, clients and tools", || {
         let scope = Scope::Groups(Group::value_variants());
         Selection { scope, node }.install()
     })?;
     run_common_checks(steps, node);
-    steps.attempt("bench --short", || bench::measure(&["--short"]));
+    steps.attempt("bench --short", || bench::run_short(node));
     Ok(())
 }
 
@@ -118,11 +115,9 @@ fn run_common_checks(steps: &mut Steps, node: &Path) {
 }
 
 /// Runs the full form of every compatibility case, with each of these versions of Apache Kafka.
-pub(crate) fn run_all_cases(steps: &mut Steps, against: Against, versions: &[&str]) -> Result<()> {
-    steps.require("build the node", compat::build_node)?;
-    steps.require("build the compat harness", compat::build_harness)?;
+pub(crate) fn run_all_cases(steps: &mut Steps, node: &Path, against: Against, versions: &[&str]) -> Result<()> {
     for version in versions {
-        cases::run_all(steps, against, version)?;
+        cases::run_all(steps, node, against, version)?;
     }
     Ok(())
 }

@@ -9,8 +9,9 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
+use super::report;
 use crate::steps::Steps;
-use crate::{command, raft_sim, release_report, sim, target, test};
+use crate::{command, raft_sim, sim, test};
 
 const SEEDS: u64 = 2000;
 /// The simulator checks the coverage itself from 200 seeds on, so a step must have fewer.
@@ -23,7 +24,7 @@ const SHORT_RUNS: [(Option<&str>, u64); 3] = [(None, SEEDS_PER_STEP), (Some("mir
 const SHORT_QUORUM_SEEDS: u64 = 1000;
 
 /// Runs a few seeds of each simulation. They are too few to reach every required state, so they check only the invariants.
-pub(crate) fn run_short_steps(steps: &mut Steps, first: u64) {
+pub(super) fn run_short_steps(steps: &mut Steps, first: u64) {
     for (run, count) in SHORT_RUNS {
         let step = format!("{} simulator, {count} seeds from {first}", run.unwrap_or("cluster"));
         steps.attempt(&step, || command::execute(&mut simulator(run, first, count)));
@@ -32,11 +33,8 @@ pub(crate) fn run_short_steps(steps: &mut Steps, first: u64) {
 }
 
 /// Runs all seeds of the long check, and checks their coverage.
-pub(crate) fn run_steps(steps: &mut Steps, seed: u64) -> Result<()> {
-    let directory = match release_report::current_path()? {
-        Some(report) => report.with_extension("seeds"),
-        None => target().join("xtask/seeds"),
-    };
+pub(super) fn run_steps(steps: &mut Steps, seed: u64) -> Result<()> {
+    let directory = report::seeds_directory();
     fs::create_dir_all(&directory)?;
     steps.attempt("cluster simulator, the 200 fixed seeds", || {
         command::execute(sim::command().args(test::SIMULATOR_SEEDS))
@@ -50,7 +48,7 @@ pub(crate) fn run_steps(steps: &mut Steps, seed: u64) -> Result<()> {
             steps.attempt(&step, || simulate(run, first, &output));
             outputs.push(output);
         }
-        steps.attempt(&format!("coverage of the {name} simulator"), || {
+        steps.attempt(&format!("{name} simulator, coverage"), || {
             check_coverage(&read_all(&outputs)?)
         });
     }
