@@ -64,6 +64,10 @@ fn draw(context: &Context, random: &SimRandom) -> Option<(ConfigResource, String
             } else {
                 choose(random, &[RETAINED, EXPIRING, COMPACTED])
             };
+            // As in Kafka, a follower keeps deleted keys if compaction is enabled while it is absent.
+            if topic == COMPACTED && setting.0 == "cleanup.policy" && context.plan.has(Feature::LongAbsences) {
+                return None;
+            }
             (ConfigResource::topic(topic), "", setting)
         }
         3..=5 => (broker, "", broker_default(draw_topic_setting(random))?),
