@@ -7,14 +7,15 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use klamm_builders::requests;
+use klamm_io::{Clock, SystemClock};
 use klamm_protocol::Request;
 use klamm_protocol::messages::fetch_response::PartitionData;
 use klamm_protocol::messages::{FetchRequest, OffsetFetchRequest};
 use klamm_records::{Batches, DecompressionLimits, Record};
-use klamm_testkit::{Connection, ConnectionOptions, NodeExit, WAIT_TIMEOUT, retry, wait_until};
+use klamm_testkit::{Connection, ConnectionOptions, NodeExit, WAIT_TIMEOUT, failure_output, retry, wait_until};
 use serde_json::{Value, json};
 
-use crate::process::{format_storage, klamm, reserve_port_pair, start_broker};
+use crate::process::{format_storage, klamm, reserve_port_pair, start_broker, success_output, tool_command, words};
 use crate::schema_registry::registry_node::api_at;
 
 const TOPIC_RESOURCE: i8 = 2;
@@ -86,12 +87,10 @@ fn format_4_is_readable_with_its_mirror_and_schemas() {
     let directory = directory.path();
     let (expected, port, file) = prepare("format-4-clean", directory);
     let registry_port = reserve_port_pair();
-    let properties = fs::read_to_string(&file).unwrap();
-    fs::write(
+    add_property(
         &file,
-        format!("{properties}klamm.schema.registry.listeners=127.0.0.1:{registry_port}\n"),
-    )
-    .unwrap();
+        &format!("klamm.schema.registry.listeners=127.0.0.1:{registry_port}"),
+    );
     let check = || {
         check_node(directory, port, &expected);
         let api = api_at(registry_port);
@@ -124,11 +123,7 @@ fn format_5_keeps_its_set_aside_records_and_resumes_its_repairs() {
         directory.display()
     );
     fs::write(&follower, properties).unwrap();
-    fs::write(
-        &file,
-        fs::read_to_string(&file).unwrap() + "klamm.set.aside.retention.ms=1\n",
-    )
-    .unwrap();
+    add_property(&file, "klamm.set.aside.retention.ms=1");
     let mark = directory.join(text(&expected["repair_marks"][1]));
     assert!(mark.exists());
     let files_before = values_in(&directory.join("data"));
@@ -158,11 +153,96 @@ fn format_5_keeps_its_set_aside_records_and_resumes_its_repairs() {
     }
 }
 
+#[test]
+fn format_6_keeps_its_rule_set_and_restore_record_and_expires_its_set_aside_records() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    let (expected, port, file) = prepare("format-6-clean", directory);
+    let data = directory.join("data");
+    let registry_port = reserve_port_pair();
+    add_property(
+        &file,
+        &format!("klamm.schema.registry.listeners=127.0.0.1:{registry_port}"),
+    );
+    let check = || {
+        check_node(directory, port, &expected);
+        let api = api_at(registry_port);
+        wait_until(|| api.get("/subjects").0 == 200);
+        assert_eq!(api.get("/schemas/ids/7").1["ruleSet"], expected["rule_set"]);
+        let printed = run_tool(directory, port, "remote restore server.properties");
+        assert!(printed.contains("already restored as restored"), "{printed}");
+    };
+    with_node(&file, || {
+        check();
+        let parts = Vec::from_iter(items(&expected["set_aside_report"]).iter().map(text));
+        await_report(port, "status", &parts);
+    });
+    assert_eq!(values_in(&data), expected["set_aside_values"]);
+    add_property(&file, "klamm.set.aside.retention.ms=1");
+    with_node(&file, || {
+        check();
+        wait_until(|| log_files_in(&data).next().is_none());
+    });
+}
+
+#[test]
+fn an_import_verifies_the_checksum_in_the_export_file_of_format_6() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    let (expected, port, file) = prepare("format-6-clean", directory);
+    let mut altered: Value = serde_json::from_slice(&fs::read(directory.join("export.json")).unwrap()).unwrap();
+    altered["fingerprints"][0]["checksum"] = json!(0);
+    fs::write(directory.join("altered.json"), altered.to_string()).unwrap();
+    with_node(&file, || {
+        check_node(directory, port, &expected);
+        run_tool(directory, port, "consumer-groups --delete --group billing");
+        let mut import = tool_command(&format!("127.0.0.1:{port}"), "import altered.json --only offsets");
+        let printed = failure_output(&import.current_dir(directory).output().unwrap());
+        assert!(printed.contains("cannot verify that committed-0"), "{printed}");
+        run_tool(directory, port, "import export.json --only offsets");
+        check_node(directory, port, &expected);
+    });
+}
+
+#[test]
+fn the_quorum_report_and_profile_of_format_6_are_readable() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    prepare("format-6-clean", directory);
+    let run_offline = |line| {
+        let mut command = klamm();
+        command.args(words(line)).env("KLAMM_CONFIG_DIR", "config");
+        success_output(&command.current_dir(directory).output().unwrap())
+    };
+    // A report expires after six hours, so the test replaces its time.
+    let path = directory.join("reports/node-1.report");
+    let report = fs::read_to_string(&path).unwrap();
+    let saved = report.lines().find(|line| line.starts_with("saved ")).unwrap();
+    let now = format!("saved {}", SystemClock::new().wall().0);
+    fs::write(&path, report.replace(saved, &now)).unwrap();
+    // Without `--trust-reports`, the plan succeeds only if the report's incarnations match the node's registrations.
+    run_offline("quorum recover --config server.properties --reports reports");
+    let described: Value = serde_json::from_str(&run_offline("profile describe --json")).unwrap();
+    let profile = &described["profiles"][0];
+    assert_eq!(profile["name"], "stored");
+    assert_eq!(profile["bootstrapServers"], "127.0.0.1:31610");
+    assert_eq!(profile["clusterId"], "JXWzbSYURe6reWHKFYRx8g");
+}
+
+fn add_property(file: &Path, line: &str) {
+    fs::write(file, format!("{}{line}\n", fs::read_to_string(file).unwrap())).unwrap();
+}
+
+/// Returns the segments or set-aside files of a directory.
+fn log_files_in(data: &Path) -> impl Iterator<Item = PathBuf> {
+    let paths = fs::read_dir(data).unwrap().map(|entry| entry.unwrap().path());
+    paths.filter(|path| path.extension().is_some_and(|extension| extension == "log"))
+}
+
 /// Returns the sorted values in the segments or set-aside files of a directory.
 fn values_in(data: &Path) -> Value {
     let mut values = Vec::new();
-    let paths = fs::read_dir(data).unwrap().map(|entry| entry.unwrap().path());
-    for path in paths.filter(|path| path.extension().is_some_and(|extension| extension == "log")) {
+    for path in log_files_in(data) {
         for batch in Batches::new(&fs::read(path).unwrap()).map(Result::unwrap) {
             let mut records = batch.records(&DecompressionLimits::default()).unwrap();
             while let Some(record) = records.next_record().unwrap() {
