@@ -19,8 +19,8 @@ from harness import (
 )
 
 LOADERS = {"x86_64": "ld-linux-x86-64.so.2", "aarch64": "ld-linux-aarch64.so.1"}
-# Profile-guided optimization adds about a fifth to the code.
-CODE_BYTES_MAX = 72_500_000 if (PACKAGES / ".profile-guided").exists() else 60_000_000
+# This limit only goes down.
+CODE_BYTES_MAX = 52_500_000
 
 
 def test_the_code_stays_within_its_size(tmp_path: Path) -> None:

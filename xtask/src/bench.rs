@@ -47,17 +47,17 @@ fn build_examples() -> Result<()> {
 }
 
 /// Runs a command from [`harness`]. All runs use the same ports and directories, so they run one at a time.
-pub(crate) fn execute(harness: &mut Command) -> Result<()> {
+fn execute(harness: &mut Command) -> Result<()> {
     let _lock = lock::acquire("bench")?;
     command::execute(harness)
 }
 
 /// Returns a command that runs the binary built by [`build_harness`].
-pub(crate) fn harness() -> Command {
+fn harness() -> Command {
     command::new(Variant::Harness.binary("klamm-bench"))
 }
 
 /// Builds the benchmark harness, and the compatibility harness for the `gray-failures` workload.
-pub(crate) fn build_harness() -> Result<()> {
+fn build_harness() -> Result<()> {
     variant::build_harnesses(&["klamm-bench", "klamm-compat"])
 }

@@ -14,7 +14,6 @@ mod manual;
 mod packages;
 mod sbom;
 mod toolchain;
-mod training;
 mod wheel;
 
 use std::fs;
@@ -34,8 +33,6 @@ use crate::{checkout, command, lock, root, target};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const CHECKSUMS: &str = "SHA256SUMS";
-/// The empty file that tells the package tests that the binary for this machine is profile-guided.
-const PROFILE_GUIDED: &str = ".profile-guided";
 /// The name of the directory for intermediate files, and of its lock.
 const STAGING: &str = "dist-staging";
 
@@ -50,9 +47,9 @@ pub(crate) struct Options {
     /// The packages to build in addition to the archive [default: all]
     #[arg(long, value_delimiter = ',', value_name = "PACKAGES")]
     only: Vec<Package>,
-    /// Omit profile-guided optimization, which compiles the binary for this machine's architecture twice
-    #[arg(long, conflicts_with = "binary")]
-    no_pgo: bool,
+    /// Has no effect, because the build uses no profile
+    #[arg(long = "no-pgo", hide = true)]
+    _no_pgo: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -127,11 +124,6 @@ fn run_steps(steps: &mut Steps, options: &Options) -> Result<()> {
             "the checkout has changed during the build; run it again"
         );
         release.finish()?;
-        let marker = directory().join(PROFILE_GUIDED);
-        files::remove(&marker)?;
-        if options.binary.is_empty() && !options.no_pgo {
-            files::write(&marker, "")?;
-        }
         packages::record_origin(options.binary.is_empty().then_some(&release.commit))
     })
 }
@@ -162,12 +154,7 @@ fn obtain_binaries(steps: &mut Steps, options: &Options, release: &Release) -> R
             continue;
         }
         binaries.push(steps.require(&step, || {
-            let toolchain = Toolchain::install(architecture)?;
-            let path = if architecture.is_native() && !options.no_pgo {
-                training::build(&toolchain, release)?
-            } else {
-                toolchain.build(&release.commit, &[])?
-            };
+            let path = Toolchain::install(architecture)?.build(&release.commit)?;
             let binary = Binary::inspect(&path)?;
             binary.check_portable()?;
             Ok(binary)

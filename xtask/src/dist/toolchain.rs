@@ -70,13 +70,12 @@ impl Toolchain {
         Ok(toolchain)
     }
 
-    /// Builds the binary with the profile `dist` and these compiler options besides `RUSTFLAGS`, and returns its path.
-    pub(super) fn build(&self, commit: &str, options: &[&str]) -> Result<PathBuf> {
+    /// Builds the binary with the profile `dist`, and returns its path.
+    pub(super) fn build(&self, commit: &str) -> Result<PathBuf> {
         let mut cargo = self.cargo("build");
         let inherited = std::env::var("RUSTFLAGS").unwrap_or_default();
         let mut all = Vec::from_iter(inherited.split_whitespace().map(str::to_owned));
         all.extend(self.linker_options()?);
-        all.extend(options.iter().map(|option| (*option).to_owned()));
         let mappings = path_mappings()?;
         all.extend(mappings.iter().map(|mapping| format!("--remap-path-prefix={mapping}")));
         // This separator keeps paths with spaces intact.
