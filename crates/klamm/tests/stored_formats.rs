@@ -86,11 +86,7 @@ fn format_4_is_readable_with_its_mirror_and_schemas() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();
     let (expected, port, file) = prepare("format-4-clean", directory);
-    let registry_port = reserve_port_pair();
-    add_property(
-        &file,
-        &format!("klamm.schema.registry.listeners=127.0.0.1:{registry_port}"),
-    );
+    let registry_port = enable_registry(&file);
     let check = || {
         check_node(directory, port, &expected);
         let api = api_at(registry_port);
@@ -159,11 +155,7 @@ fn format_6_keeps_its_rule_set_and_restore_record_and_expires_its_set_aside_reco
     let directory = directory.path();
     let (expected, port, file) = prepare("format-6-clean", directory);
     let data = directory.join("data");
-    let registry_port = reserve_port_pair();
-    add_property(
-        &file,
-        &format!("klamm.schema.registry.listeners=127.0.0.1:{registry_port}"),
-    );
+    let registry_port = enable_registry(&file);
     let check = || {
         check_node(directory, port, &expected);
         let api = api_at(registry_port);
@@ -227,6 +219,13 @@ fn the_quorum_report_and_profile_of_format_6_are_readable() {
     assert_eq!(profile["name"], "stored");
     assert_eq!(profile["bootstrapServers"], "127.0.0.1:31610");
     assert_eq!(profile["clusterId"], "JXWzbSYURe6reWHKFYRx8g");
+}
+
+/// Adds a listener for the schema registry to a node's properties, and returns its port.
+fn enable_registry(file: &Path) -> u16 {
+    let port = reserve_port_pair();
+    add_property(file, &format!("klamm.schema.registry.listeners=127.0.0.1:{port}"));
+    port
 }
 
 fn add_property(file: &Path, line: &str) {

@@ -103,7 +103,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         let mut failed = Vec::new();
         // The parts are independent, so one run finds the failures of all of them.
         for part in parts {
-            let _lock = part.lock_name().map(lock::acquire).transpose()?;
+            let _lock = lock::acquire(&part.lock_name())?;
             let result = match &recorder {
                 Some(recorder) => recorder.run(steps, *part, seed, packages.as_ref()),
                 None => part.run(steps, seed, packages.as_ref()),

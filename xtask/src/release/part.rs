@@ -97,13 +97,13 @@ impl Part {
         !tests_sources && !self.tests_packages()
     }
 
-    /// Returns the lock for the resources of a part. The compatibility harness has its own locks.
-    pub(super) fn lock_name(self) -> Option<&'static str> {
+    /// A part never runs twice concurrently, because one run could report success after a step has failed in the other.
+    pub(super) fn lock_name(self) -> String {
         match self {
             // These parts share test binaries and their logs, and a long debug build would make `cargo xtask dev` in a test time out.
-            Self::Cases | Self::Tests | Self::System | Self::Portable => Some("rust-tests"),
-            Self::NativePackages | Self::Packages => Some("packages"),
-            _ => None,
+            Self::Cases | Self::Tests | Self::System | Self::Portable => "rust-tests".to_owned(),
+            Self::NativePackages | Self::Packages => "packages".to_owned(),
+            _ => self.name(),
         }
     }
 
