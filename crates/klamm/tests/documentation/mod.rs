@@ -79,13 +79,13 @@ fn every_command_works_as_written() {
 #[test]
 fn every_command_in_inline_code_exists() {
     let root = root();
+    let xtask = std::fs::read_to_string(root.join("xtask/src/main.rs")).unwrap();
     let exists = |span: &str| {
         let mut words = span.split_whitespace();
         match (words.next().unwrap_or_default(), words.next()) {
             ("cargo", Some("xtask")) => {
-                let task = words.next().unwrap_or("test").replace('-', "_");
-                let file = root.join("xtask/src").join(&task);
-                file.is_dir() || file.with_extension("rs").exists()
+                let variant = format!("task::{}", words.next().unwrap_or("test").replace('-', ""));
+                xtask.split([' ', '(']).any(|word| word.eq_ignore_ascii_case(&variant))
             }
             ("klamm", Some(word)) => {
                 word.starts_with("--")
