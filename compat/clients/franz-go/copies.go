@@ -154,7 +154,7 @@ func (c *copying) watchStability(ctx context.Context) {
 		}
 		stable.Each(func(s kadm.ListedOffset) {
 			end, _ := ends.Lookup(c.topic, s.Partition)
-			if known := places[s.Partition]; known.offset != s.Offset || s.Offset >= end.Offset {
+			if known, isKnown := places[s.Partition]; !isKnown || known.offset != s.Offset || s.Offset >= end.Offset {
 				places[s.Partition] = place{s.Offset, time.Now()}
 			} else {
 				c.stuck = max(c.stuck, time.Since(known.since))
