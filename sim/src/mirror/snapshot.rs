@@ -56,11 +56,15 @@ impl Snapshot {
             ensure!(copied == original, "the copy has {copied:?}, the source {original:?}");
             return Ok(());
         };
+        // An open transaction whose first records were deleted before they were copied holds back plain records only at the source.
+        let is_held_back = |offset: i64| {
+            source.start > 0 && source.last_stable_offset == source.start && !source.producers.contains_key(&offset)
+        };
         let mut differences = self.committed.symmetric_difference(&source.committed);
-        if let Some(offset) = differences.find(|offset| **offset >= start) {
-            bail!("offset {offset} is committed on only one side");
+        if let Some(offset) = differences.find(|offset| **offset >= start && !is_held_back(**offset)) {
+            let [copied, original] = [self, source].map(|side| (side.start..side.last_stable_offset, &side.committed));
+            bail!("offset {offset} is committed on only one side: the copy has {copied:?}, the source {original:?}");
         }
-
         Ok(())
     }
 
