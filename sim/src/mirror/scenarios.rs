@@ -113,6 +113,20 @@ fn a_topic_that_is_recreated_during_a_pause_is_reported() {
 }
 
 #[test]
+fn a_comparison_does_not_wait_for_the_partitions_of_a_recreated_topic() {
+    run([1, 1], async |sites, [_, destination]| {
+        let mut migration = start_mirror(sites, Topic::Recreated, "").await?;
+        migration.mirrored.recreate_source().await?;
+        eventually("add a partition", async || {
+            migration.mirrored.source.add_partition().await
+        })
+        .await?;
+        outgrow_copy(&mut migration).await?;
+        check_loss_is_reported(&mut migration, destination).await
+    });
+}
+
+#[test]
 fn tombstones_that_expire_during_a_pause_are_reported() {
     run([1, 1], async |sites, [_, destination]| {
         let mut migration = start_mirror(sites, Topic::Expiring, "").await?;

@@ -39,19 +39,20 @@ fn is_sync_pending(originals: &SourceTopics, observation: &Observation) -> bool 
     if mirror.definition.is_paused {
         return false;
     }
-    let entries = state.topics_of(mirror.id).chain(state.former_topics_of(mirror.id));
-    let mut settled: BTreeSet<&str> = entries.map(|entry| entry.name.as_str()).collect();
-    // The sync has tried to create these topics.
+    // Waiting does not help a topic that the sync has rejected, or that the source has re-created.
     let failures = status
         .problems
         .iter()
-        .filter(|problem| problem.kind == FindingKind::Sync);
-    settled.extend(failures.filter_map(|problem| problem.topic.as_deref()));
+        .filter(|problem| matches!(problem.kind, FindingKind::Sync | FindingKind::Failure));
+    let failed: BTreeSet<&str> = failures.filter_map(|problem| problem.topic.as_deref()).collect();
+    let entries = state.topics_of(mirror.id).chain(state.former_topics_of(mirror.id));
+    let mut settled: BTreeSet<&str> = entries.map(|entry| entry.name.as_str()).collect();
+    settled.extend(&failed);
     let has_new_topic = originals.matching.iter().any(|name| !settled.contains(name.as_str()));
     let mut copying = status
         .topics
         .iter()
-        .filter(|topic| topic.entry.state == TopicState::Mirroring);
+        .filter(|topic| topic.entry.state == TopicState::Mirroring && !failed.contains(topic.entry.name.as_str()));
     (has_new_topic && !mirror.is_closed)
         || copying.any(|topic| is_starting(topic) || !originals.find_added_partitions(topic).is_empty())
 }
