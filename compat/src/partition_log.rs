@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
@@ -11,8 +12,8 @@ use klamm_records::{Batch, Batches, DecompressionLimits};
 /// Batches by base offset.
 pub(crate) type PartitionLog = BTreeMap<i64, Vec<u8>>;
 
-/// Reads the batches below offset `end` from a partition's directory.
-pub(crate) fn read(directory: &Path, end: i64) -> Result<PartitionLog> {
+/// Reads the batches that have an offset in the range from a partition's directory.
+pub(crate) fn read(directory: &Path, Range { start, end }: Range<i64>) -> Result<PartitionLog> {
     let mut batches = BTreeMap::new();
     let mut next = None;
     for segment in list_files(directory, &["log"])? {
@@ -30,7 +31,7 @@ pub(crate) fn read(directory: &Path, end: i64) -> Result<PartitionLog> {
                 segment.display()
             );
             next = Some(batch.header().next_offset().0);
-            if base < end {
+            if base < end && next > Some(start) {
                 batch
                     .verify_crc()
                     .with_context(|| format!("the batch at offset {base}"))?;

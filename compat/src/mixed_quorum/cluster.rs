@@ -223,7 +223,10 @@ impl MixedCluster {
             .try_for_each(Member::stop)?;
         let logs = self.members().map(|member| {
             let owner = format!("node {} ({})", member.id, member.implementation);
-            Ok((owner, partition_log::read(&member.log_directory().join(METADATA), end)?))
+            Ok((
+                owner,
+                partition_log::read(&member.log_directory().join(METADATA), 0..end)?,
+            ))
         });
         let mut logs = logs.collect::<Result<Vec<_>>>()?;
         ensure!(end > 0 && logs[0].1.len() > 1, "nothing was committed");

@@ -63,6 +63,8 @@ pub(super) struct Partition {
 /// The files of a partition in a cluster that is no longer running.
 pub(super) struct StoredPartition {
     pub(super) name: String,
+    /// A replica may have deleted the batches below this offset, or never have copied them.
+    log_start_offset: i64,
     pub(super) high_watermark: i64,
     /// The node ID and the directory of each replica.
     pub(super) replicas: Vec<(i32, PathBuf)>,
@@ -235,12 +237,22 @@ impl ReplicatedCluster {
 
     /// Waits until the leader knows the partition's high watermark, and returns it.
     pub(super) fn high_watermark(&mut self, topic: &str, number: i64) -> Result<i64> {
-        let mut end = 0;
-        self.wait_for("a high watermark", |cluster| {
-            end = topic::list_offset(&mut cluster.leader(topic, number)?.connect()?, 6, topic, number, -1)?;
+        self.list_offset(topic, number, -1)
+    }
+
+    fn list_offset(&mut self, topic: &str, number: i64, timestamp: i64) -> Result<i64> {
+        let mut offset = 0;
+        self.wait_for("the leader's offsets", |cluster| {
+            offset = topic::list_offset(
+                &mut cluster.leader(topic, number)?.connect()?,
+                6,
+                topic,
+                number,
+                timestamp,
+            )?;
             Ok(true)
         })?;
-        Ok(end)
+        Ok(offset)
     }
 
     /// Waits until every running broker reports a full ISR for all partitions, except those of temporary topics.
@@ -281,7 +293,7 @@ impl ReplicatedCluster {
             for (id, directory) in &partition.replicas {
                 logs.push((
                     format!("node {id}"),
-                    partition_log::read(directory, partition.high_watermark)?,
+                    partition_log::read(directory, partition.log_start_offset..partition.high_watermark)?,
                 ));
             }
             partition_log::compare(&logs).context(partition.name)?;
@@ -292,23 +304,24 @@ impl ReplicatedCluster {
     /// Waits for all replicas to be in sync, kills all nodes, and returns all partitions, including the metadata log.
     pub(super) fn kill_when_in_sync(&mut self) -> Result<Vec<StoredPartition>> {
         self.wait_for_full_isr()?;
-        let mut ends = Vec::new();
+        let mut ranges = Vec::new();
         let partitions = list_partitions(self.brokers().next().context("no broker")?)?;
         for partition in partitions {
+            let start = self.list_offset(&partition.topic, partition.number, -2)?;
             let end = self.high_watermark(&partition.topic, partition.number)?;
             let name = format!("{}-{}", partition.topic, partition.number);
-            ends.push((name, end, partition.replicas.len()));
+            ranges.push((name, start..end, partition.replicas.len()));
         }
-        ends.push((
+        ranges.push((
             format!("{METADATA}-0"),
-            self.wait_for_metadata_replication()?,
+            0..self.wait_for_metadata_replication()?,
             self.nodes.len(),
         ));
         // Kill the nodes instead of stopping them, because the last node would have no quorum and its controlled shutdown
         // would block.
         self.nodes.iter_mut().try_for_each(Member::kill)?;
         let mut stored = Vec::new();
-        for (name, high_watermark, replica_count) in ends {
+        for (name, offsets, replica_count) in ranges {
             let mut replicas = Vec::new();
             for node in &self.nodes {
                 let parents = node.log_directories().chain(node.metadata_directory());
@@ -322,7 +335,8 @@ impl ReplicatedCluster {
             );
             stored.push(StoredPartition {
                 name,
-                high_watermark,
+                log_start_offset: offsets.start,
+                high_watermark: offsets.end,
                 replicas,
             });
         }

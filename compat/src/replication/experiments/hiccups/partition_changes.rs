@@ -38,7 +38,7 @@ pub(super) fn read(cluster: &mut ReplicatedCluster, start: i64) -> Result<Vec<Pa
     let directory = cluster.node_mut(controller)?.metadata_directory();
     let directory = directory.context("the controller has no metadata disk")?;
     let mut changes = Vec::new();
-    let log = partition_log::read(&directory.join("__cluster_metadata-0"), end)?;
+    let log = partition_log::read(&directory.join("__cluster_metadata-0"), 0..end)?;
     for (timestamp_ms, record) in partition_log::metadata_records(log.range(start..).map(|(_, bytes)| bytes))? {
         if let MetadataRecord::PartitionChange(change) = record {
             let age = UNIX_EPOCH
