@@ -33,5 +33,5 @@ jobs:
         with:
           name: ${{ matrix.check }}
           path: |
-            target/release-check/*.jsonl
+            xtask/release-reports
             fuzz/artifacts

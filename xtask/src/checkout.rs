@@ -20,8 +20,13 @@ const PRODUCT_PATHS: [&str; 12] = [
     ":(exclude)packaging/tests",
 ];
 
+/// The directory of the release checks' reports, to which a running check appends.
+pub(crate) const REPORTS: &str = "xtask/release-reports";
+
+/// Returns whether every change is committed, apart from the reports.
 pub(crate) fn is_clean() -> Result<bool> {
-    Ok(git(&["status", "--porcelain"])?.is_empty())
+    let without_reports = format!(":(exclude){REPORTS}");
+    Ok(git(&["--no-optional-locks", "status", "--porcelain", "--", &without_reports])?.is_empty())
 }
 
 pub(crate) fn head() -> Result<String> {

@@ -85,10 +85,10 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         return Steps::run(|steps| package_tests::run_steps(steps, expression));
     }
     if let [step, cause] = options.explain.as_slice() {
-        return ReleaseReport::open()?.record_cause(step, cause);
+        return ReleaseReport::of_this_version().record_cause(step, cause);
     }
     if options.status {
-        return review_report(&ReleaseReport::open()?, true);
+        return review_report(&ReleaseReport::of_this_version(), true);
     }
     let seed = options.seed.unwrap_or_else(fresh_seed);
     let print_seed = || eprintln!("== seed {seed}; to repeat this run, add --seed {seed}");
@@ -146,7 +146,7 @@ impl Recorder {
         }
         let duration = options.minutes.map(|minutes| Duration::from_mins(minutes.into()));
         Ok(Some(Self {
-            report: ReleaseReport::open()?,
+            report: ReleaseReport::of_this_version(),
             product: checkout::product_commit("HEAD")?,
             resumes: options.resume,
             piece: Piece {

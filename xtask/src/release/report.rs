@@ -1,4 +1,4 @@
-//! The report of a version's release checks, `target/release-check/VERSION.jsonl`. It lists the start and the result of every run
+//! The report of a version's release checks, `xtask/release-reports/VERSION.jsonl`. It lists the start and the result of every run
 //! of a part and of each of its steps, in order. Only a success with the same seed resolves a failed or interrupted run. A step that
 //! has passed after a failure also needs an entry with the cause.
 
@@ -11,7 +11,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
 use crate::steps::Outcome;
-use crate::{lock, root, target};
+use crate::{checkout, root, target};
 
 const FILE_NAME: &str = concat!(env!("CARGO_PKG_VERSION"), ".jsonl");
 
@@ -63,24 +63,13 @@ impl PartRun {
 
 /// Returns the directory in which the simulators' steps store their coverage.
 pub(super) fn seeds_directory() -> PathBuf {
-    local_path().with_extension("seeds")
-}
-
-fn local_path() -> PathBuf {
-    target().join("release-check").join(FILE_NAME)
+    target().join("release-check").join(FILE_NAME).with_extension("seeds")
 }
 
 impl ReleaseReport {
-    /// Opens the report of this version. A new one starts as a copy of the committed report, if there is one.
-    pub(super) fn open() -> Result<Self> {
-        let _lock = lock::acquire("release-report")?;
-        let path = local_path();
-        fs::create_dir_all(path.parent().context("the report has no directory")?)?;
-        let committed = root().join("xtask/release-reports").join(FILE_NAME);
-        if !path.try_exists()? && committed.try_exists()? {
-            fs::copy(committed, &path)?;
-        }
-        Ok(Self { path })
+    pub(super) fn of_this_version() -> Self {
+        let path = root().join(checkout::REPORTS).join(FILE_NAME);
+        Self { path }
     }
 
     /// Returns the seeds whose latest run of the part did not pass, or the seed of `run` if the part has never run.
