@@ -3,7 +3,7 @@
 //! has passed after a failure also needs an entry with the cause.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::Write;
 use std::path::PathBuf;
 
@@ -200,6 +200,8 @@ impl ReleaseReport {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use anyhow::anyhow;
 
     use super::*;
