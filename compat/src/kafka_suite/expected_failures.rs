@@ -14,8 +14,9 @@ const SECOND_ATTEMPT: &str = "Second attempt";
 #[derive(Debug, Default)]
 pub(super) struct ExpectedFailures {
     failures: BTreeMap<String, Reason>,
-    /// The tests that must pass, but may need a second attempt.
-    retriable: BTreeSet<String>,
+    /// The tests and whole classes that must pass, but may need a second attempt, with the causes that allow one.
+    /// If none is listed, every cause does.
+    retriable: BTreeMap<String, Vec<String>>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -51,7 +52,7 @@ impl ExpectedFailures {
                     bail!("`{line}` must start with {SECOND_ATTEMPT} or one of {CATEGORIES:?}")
                 }
                 _ if reason.category == SECOND_ATTEMPT => {
-                    expected.retriable.insert(test.to_owned());
+                    expected.retriable.insert(test.to_owned(), reason.causes.clone());
                 }
                 _ => {
                     ensure!(!reason.category.is_empty(), "`{test}` has no reason");
@@ -76,7 +77,10 @@ impl ExpectedFailures {
 
     /// Returns whether the run failed and gets a second attempt.
     pub(super) fn is_retriable(&self, run: &TestRun) -> bool {
-        let is_listed = self.retriable.contains(&run.name()) || self.retriable.contains(&run.qualified_method());
+        let is_listed = [run.name(), run.qualified_method(), run.class.clone()]
+            .iter()
+            .filter_map(|entry| self.retriable.get(entry))
+            .any(|causes| causes.is_empty() || causes.iter().any(|cause| run.cause.contains(cause.as_str())));
         is_listed && run.verdict == Verdict::Failed && !run.has_crashed_node()
     }
 
@@ -136,6 +140,13 @@ mod tests {
         assert!(!expected.is_retriable(&failure("named[2]", "node 1 panicked")));
         assert!(!expected.is_retriable(&failure("other", "timeout")));
         assert!(expected.check(&[failure("named[2]", "timeout")]).is_err());
+    }
+
+    #[test]
+    fn a_class_gets_a_second_attempt_only_for_its_listed_cause() {
+        let expected = ExpectedFailures::parse("Second attempt: a race\nCause: timed out\n  a.B\n").unwrap();
+        assert!(expected.is_retriable(&failure("any[2]", "it timed out")));
+        assert!(!expected.is_retriable(&failure("any[2]", "wrong offset")));
     }
 
     #[test]
@@ -201,7 +212,7 @@ mod tests {
             .flat_map(|release| class_list::read(release).unwrap())
             .collect();
         let expected = ExpectedFailures::read().unwrap();
-        for entry in expected.failures.into_keys().chain(expected.retriable) {
+        for entry in expected.failures.into_keys().chain(expected.retriable.into_keys()) {
             assert!(classes.iter().any(|class| class.matches(&entry)), "{entry}");
         }
     }
