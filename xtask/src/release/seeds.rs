@@ -49,7 +49,7 @@ pub(super) fn run_steps(steps: &mut Steps, seed: u64) -> Result<()> {
             outputs.push(output);
         }
         steps.attempt(&format!("{name} simulator, coverage"), || {
-            check_coverage(&read_all(&outputs)?)
+            check_coverage(&read_existing(&outputs)?)
         });
     }
     for first in (0..QUORUM_SEEDS / QUORUM_SEEDS_PER_STEP).map(|step| seed + step * QUORUM_SEEDS_PER_STEP) {
@@ -81,9 +81,10 @@ fn simulator(run: Option<&str>, first: u64, count: u64) -> Command {
     simulator
 }
 
-fn read_all(paths: &[PathBuf]) -> Result<String> {
+/// Omits the steps that ran on another machine, which can only make the coverage smaller.
+fn read_existing(paths: &[PathBuf]) -> Result<String> {
     let read = |path: &PathBuf| fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()));
-    paths.iter().map(read).collect()
+    paths.iter().filter(|path| path.exists()).map(read).collect()
 }
 
 fn check_coverage(outputs: &str) -> Result<()> {
@@ -91,7 +92,10 @@ fn check_coverage(outputs: &str) -> Result<()> {
     for (count, state) in outputs.lines().filter_map(parse_count) {
         *totals.entry(state).or_default() += count;
     }
-    ensure!(!totals.is_empty(), "the simulator printed no coverage");
+    ensure!(
+        !totals.is_empty(),
+        "no step has printed its coverage on this machine; repeat some with --steps"
+    );
     for (state, count) in &totals {
         println!("{count:>9}  {state}");
     }
