@@ -6,21 +6,30 @@ use std::path::Path;
 use std::time::Duration;
 
 use klamm_io::{Disk, time};
-use klamm_types::{PartitionId, Uuid};
+use klamm_types::Uuid;
 
 use crate::cluster::Cluster;
+use crate::durability::Tick;
 use crate::history::PartitionKey;
 use crate::server::Server;
 use crate::world::World;
 
-/// Returns the stray directories, which Kafka also leaves if a replica is removed while its broker is down.
-pub fn strays(world: &World, cluster: &Cluster) -> BTreeSet<String> {
+/// The stray directories at one moment. Kafka also leaves one if a replica is removed while its broker is down.
+pub struct Strays {
+    names: BTreeSet<String>,
+    at: Tick,
+}
+
+pub fn strays(world: &World, cluster: &Cluster) -> Strays {
     let names = cluster.nodes.iter().flat_map(|server| list(world, server));
-    names.filter(|name| name.ends_with(STRAY)).collect()
+    Strays {
+        names: names.filter(|name| name.ends_with(STRAY)).collect(),
+        at: world.history.call(),
+    }
 }
 
 /// `strays` are those from before the last restarts.
-pub async fn check(world: &World, cluster: &Cluster, strays: &BTreeSet<String>) {
+pub async fn check(world: &World, cluster: &Cluster, strays: &Strays) {
     let mut leftovers = find(world, cluster, strays);
     for _ in 0..CHECKS_MAX {
         if leftovers.is_empty() {
@@ -35,12 +44,13 @@ pub async fn check(world: &World, cluster: &Cluster, strays: &BTreeSet<String>) 
     }
 }
 
-fn find(world: &World, cluster: &Cluster, strays: &BTreeSet<String>) -> Vec<String> {
+fn find(world: &World, cluster: &Cluster, strays: &Strays) -> Vec<String> {
     let mut found = Vec::new();
     for server in cluster.nodes.iter().filter(|server| server.is_up()) {
         let id = server.id();
         for name in list(world, server) {
-            if name.ends_with(STRAY) && !strays.contains(&name) && is_assigned(server, &name) == Some(true) {
+            let is_new_stray = name.ends_with(STRAY) && !strays.names.contains(&name);
+            if is_new_stray && is_assigned_since(world, server, &name, strays.at) == Some(true) {
                 found.push(format!("node {id} has {name} after a plain restart"));
             } else if let Some(reason) = objection(world, server, &name) {
                 found.push(format!("node {id} has {name}, although {reason}"));
@@ -52,8 +62,9 @@ fn find(world: &World, cluster: &Cluster, strays: &BTreeSet<String>) -> Vec<Stri
     found
 }
 
-/// Returns whether the broker still has a replica of the stray's partition. The clients delete and reassign others during a restart.
-fn is_assigned(server: &Server, stray: &str) -> Option<bool> {
+/// Returns whether the broker has had a replica of the stray's partition without interruption. During a restart, the clients
+/// delete topics, and they and the balancer can remove a replica and add it again.
+fn is_assigned_since(world: &World, server: &Server, stray: &str, since: Tick) -> Option<bool> {
     let (topic, partition) = stray.rsplit_once('.')?.0.rsplit_once('-')?;
     let published = server.metadata()?;
     let topic = published
@@ -61,8 +72,11 @@ fn is_assigned(server: &Server, stray: &str) -> Option<bool> {
         .topics
         .get_by_name(topic)
         .filter(|topic| !topic.name.starts_with("churn-"))?;
-    let registration = topic.partition(PartitionId(partition.parse().ok()?))?;
-    Some(registration.replicas.contains(&server.id()))
+    let key = PartitionKey {
+        topic: topic.id,
+        partition: partition.parse().ok()?,
+    };
+    Some(world.history.is_replica_since(key, server.id(), since))
 }
 
 fn list(world: &World, server: &Server) -> Vec<String> {
