@@ -18,8 +18,16 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v5
         with:
-          go-version: stable
+          go-version: "1.27"
           cache: false
+      - uses: actions/setup-java@v4
+        with:
+          distribution: temurin
+          java-version: "25"
+      - uses: actions/setup-node@v4
+        with:
+          node-version: "26"
+      - uses: actions/setup-python@v5
       # The system tests install Debian packages and create network namespaces, so they need root.
       - run: |
           sudo --preserve-env git config --system --add safe.directory "$PWD"

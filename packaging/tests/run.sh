@@ -35,7 +35,9 @@ END
 # A Debian system with a real client, but without Rust, a compiler or the checkout.
 create_clean_root() {
   podman image exists localhost/clean-debian && return
-  mmdebstrap --quiet --variant=apt --include=adduser,kcat,procps,python3-venv,sudo,systemd-sysv \
+  mmdebstrap --quiet --variant=apt --include=adduser,kcat,procps,sudo,systemd-sysv \
+    --customize-hook="cp --archive '$KLAMM_PYTHON' \$1/opt/python" \
+    --customize-hook="ln --symbolic /opt/python/bin/python3 \$1/usr/local/bin/python3" \
     --customize-hook="chroot \$1 useradd --create-home --shell /bin/bash tester" \
     --customize-hook="echo 'tester ALL=(ALL) NOPASSWD: ALL' >\$1/etc/sudoers.d/tester" bookworm - |
     podman import --quiet --change 'ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin' - localhost/clean-debian
@@ -49,7 +51,7 @@ install_clients() {
   cp -r "$here/clients" "$home/clients"
   (
     cd "$home/clients"
-    pip download --quiet --only-binary :all: --python-version 3.11 --dest wheels \
+    pip download --quiet --only-binary :all: --python-version 3.15 --dest wheels \
       --requirement "$here/../../examples/python/requirements.txt"
     npm install --silent --ignore-scripts --no-audit --no-fund
     mvn --quiet --batch-mode dependency:copy-dependencies -DoutputDirectory=jars

@@ -23,11 +23,13 @@ const PROGRAMS: [(&str, &str); 12] = [
     ("openssl", "openssl"),
     ("unshare", "util-linux"),
 ];
+/// The interpreter with which the wheel is tested. Debian's is too old.
+const PYTHON: &str = "python=3.15";
 const PYTHON_PACKAGES: [&str; 4] = [
     "pytest==9.2.0",
     "confluent-kafka==2.16.2",
-    "testcontainers==4.15.0",
-    "cyclonedx-python-lib[json-validation]==11.12.0",
+    "testcontainers==4.16.0",
+    "cyclonedx-python-lib[json-validation]==11.14.0",
 ];
 
 /// Runs the tests that match the pytest expression, or all tests if it is empty.
@@ -44,6 +46,10 @@ pub(crate) fn run_steps(steps: &mut Steps, expression: &str) -> Result<()> {
     let mut tests = command::new(root().join("packaging/tests/run.sh"));
     steps.require("install the tools of the package tests", || {
         tests.env("PATH", std::env::join_paths(install_programs()?)?);
+        tests.env(
+            "KLAMM_PYTHON",
+            programs::install_conda_packages("clean-python", &[PYTHON])?,
+        );
         for architecture in packaged_architectures() {
             let toolchain = Toolchain::install(architecture)?;
             if !architecture.is_native() {

@@ -178,8 +178,8 @@ fn fill(node: &Node, bytes: u64, compression: Compression) -> Result<()> {
             let key = (random.next() % keys).to_be_bytes();
             // Half of each value is random, so that it is only partly compressible.
             let mut value = [b'.'; RECORD_BYTES];
-            for chunk in value[..RECORD_BYTES / 2].chunks_exact_mut(8) {
-                chunk.copy_from_slice(&random.next().to_be_bytes());
+            for chunk in value[..RECORD_BYTES / 2].as_chunks_mut().0 {
+                *chunk = random.next().to_be_bytes();
             }
             batch.push(now, Some(&key), Some(&value));
         }

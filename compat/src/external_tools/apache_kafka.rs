@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 
 use anyhow::{Context, Result, ensure};
 
-use super::{copy_dependencies, install_once, kerberos, require, write_command};
+use super::{copy_dependencies, install_once, kerberos, require, require_jdk, write_command};
 use crate::node::{Implementation, Node};
 use crate::program::Program;
 use crate::{identities, layout};
@@ -122,7 +122,7 @@ fn class(name: &'static str) -> &'static str {
 }
 
 pub(super) fn install() -> Result<()> {
-    require("java", "default-jdk-headless")?;
+    require_jdk()?;
     let pom = layout::sources("kafka/pom.xml");
     let inputs = fs::read_to_string(&pom).with_context(|| format!("read {}", pom.display()))?;
     let home = home();
@@ -262,6 +262,9 @@ fn class_path(logging: &str) -> Vec<String> {
         class_path_of_jars(),
         identities::java_option(),
         kerberos::java_option(),
+        // Without these options, the JVM warns about the compression libraries on stderr.
+        "--enable-native-access=ALL-UNNAMED".to_owned(),
+        "--sun-misc-unsafe-memory-access=allow".to_owned(),
     ];
     if class_archive().exists() {
         // Disable JVM logging, because messages about the archive would mix with the tools' output.

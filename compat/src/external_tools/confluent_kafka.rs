@@ -9,7 +9,7 @@ use crate::program::Program;
 /// The pip requirements. The wheel bundles its own librdkafka, and its serializers use the other packages.
 const REQUIREMENTS: &[&str] = &[
     "confluent-kafka[avro,json,protobuf]==2.16.2",
-    "fastavro==1.15.0",
+    "fastavro==1.16.0",
     "jsonschema==4.26.0",
     "protobuf==7.37.1",
 ];

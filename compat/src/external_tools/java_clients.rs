@@ -54,7 +54,6 @@ pub(super) fn install() -> Result<()> {
     let texts: std::io::Result<String> = files.iter().map(fs::read_to_string).collect();
     let class_path = format!("{}/*", libraries.display());
     install_once(&classes.join("installed"), &texts?, || {
-        require("javac", "default-jdk-headless")?;
         let class_path = format!("{}:{class_path}", apache_kafka::class_path_of_jars());
         let options = ["-nowarn", "-d", &classes.display().to_string(), "-cp", &class_path];
         let files = files.each_ref().map(String::as_str);

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
-use super::{copy_dependencies, install_once, require};
+use super::{copy_dependencies, install_once, require, require_jdk};
 use crate::layout;
 use crate::program::Program;
 
@@ -22,7 +22,7 @@ const JAVAC_OPTIONS: [&str; 4] = [
 ];
 
 pub(super) fn install() -> Result<()> {
-    require("javac", "default-jdk-headless")?;
+    require_jdk()?;
     require("mvn", "maven")?;
     require("ip", "iproute2")?;
     for release in RELEASES {

@@ -15,8 +15,9 @@ pub(crate) mod previous_klamm;
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
 use crate::program::Program;
 use crate::{program, slot};
@@ -128,6 +129,33 @@ pub(crate) fn require(program: &str, package: &str) -> Result<()> {
     Ok(())
 }
 
+fn require_jdk() -> Result<()> {
+    require_release("javac", "a JDK", 25)
+}
+
+fn require_node() -> Result<()> {
+    require_release("node", "Node.js", 26)
+}
+
+/// Ensures that a program has at least this major version. Debian's packages of these programs are too old to install.
+fn require_release(program: &str, name: &str, oldest: u32) -> Result<()> {
+    let remedy = format!("install {name} of release {oldest} or later, and put it on the PATH");
+    let output = Command::new(program).arg("--version").output();
+    let output = output.with_context(|| format!("cannot run `{program}`; {remedy}"))?;
+    let version = String::from_utf8_lossy(&output.stdout);
+    ensure!(
+        major_version(&version) >= Some(oldest),
+        "`{program} --version` prints `{}`; {remedy}",
+        version.trim()
+    );
+    Ok(())
+}
+
+fn major_version(text: &str) -> Option<u32> {
+    let mut numbers = text.split(|character: char| !character.is_ascii_digit());
+    numbers.find_map(|number| number.parse().ok())
+}
+
 /// Installs a Debian package. Does nothing unless the user is root and `apt-get` exists.
 fn install_package(package: &str) -> Result<()> {
     let apt = Path::new("/usr/bin/apt-get");
@@ -153,11 +181,10 @@ fn copy_dependencies(pom: &Path, directory: &Path) -> Program {
 
 /// Installs the packages from the `package-lock.json` of `sources` into `home`, and returns the `node_modules` path.
 fn node_packages(sources: &Path, home: &Path) -> Result<PathBuf> {
-    require("node", "nodejs")?;
+    require_node()?;
     let manifest = fs::read_to_string(sources.join("package.json"))?;
     let lock = fs::read_to_string(sources.join("package-lock.json"))?;
     install_once(&home.join("installed"), &format!("{manifest}{lock}"), || {
-        require("npm", "npm")?;
         eprintln!("compat: fetching packages from npm");
         fs::write(home.join("package.json"), &manifest)?;
         fs::write(home.join("package-lock.json"), &lock)?;
@@ -179,4 +206,16 @@ fn install_once(stamp: &Path, inputs: &str, install: impl FnOnce() -> Result<()>
     }
     install()?;
     fs::write(stamp, inputs).with_context(|| format!("write {}", stamp.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_major_version_is_the_first_number() {
+        assert_eq!(major_version("javac 25.0.3\n"), Some(25));
+        assert_eq!(major_version("v26.15.1\n"), Some(26));
+        assert_eq!(major_version(""), None);
+    }
 }

@@ -10,7 +10,7 @@ use crate::layout;
 use crate::program::Program;
 
 const SEAWEEDFS: &str = "seaweedfs=4.18";
-const AZURITE: &str = "azurite@3.37.0";
+const AZURITE: &str = "azurite@3.38.0";
 
 pub(super) fn install_seaweedfs() -> Result<()> {
     require("curl", "curl")?;
@@ -38,10 +38,9 @@ pub(crate) fn seaweedfs() -> PathBuf {
 }
 
 pub(super) fn install_azurite() -> Result<()> {
-    require("node", "nodejs")?;
+    super::require_node()?;
     let home = layout::cache("azurite");
     install_once(&home.join("installed"), AZURITE, || {
-        require("npm", "npm")?;
         eprintln!("compat: fetching Azurite from npm");
         fs::write(home.join("package.json"), "{}")?;
         let npm = Program::new(

@@ -73,9 +73,9 @@ pub(crate) fn check_version_upgrade(context: &CaseContext<'_>) -> Result<()> {
         check_voters(&mut cluster, &rest)?;
         cluster.change()?;
         // After a restart, the voter set in the log takes precedence over the configuration file.
-        for index in 0..3 {
-            cluster.voters[index].stop()?;
-            cluster.voters[index].start()?;
+        for voter in &mut cluster.voters[..3] {
+            voter.stop()?;
+            voter.start()?;
         }
         check_voters(&mut cluster, &rest)?;
         add_voter(&mut cluster, removed)?;

@@ -1,7 +1,5 @@
 """A single-node cluster as a child process."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal
@@ -11,6 +9,7 @@ import tempfile
 import time
 from collections.abc import Mapping
 from pathlib import Path
+from typing import Self
 
 from .binary import find_binary
 
@@ -83,7 +82,7 @@ class Broker:
             **(config or {}),
         }
 
-    def __enter__(self) -> Broker:  # noqa: PYI034 (`typing.Self` needs Python 3.11)
+    def __enter__(self) -> Self:
         try:
             self.start()
         except BaseException:

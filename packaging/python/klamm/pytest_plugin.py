@@ -1,7 +1,5 @@
 """The pytest fixtures `klamm_broker` and `klamm_session_broker`. pytest loads this module through its entry point."""
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterator, Mapping
 from typing import Any
 

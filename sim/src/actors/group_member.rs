@@ -119,8 +119,8 @@ impl GroupMember {
         self.world
             .groups
             .record_assignment(self.world.moment(), &self.group, joined.generation_id);
-        let numbers = response.assignment.chunks_exact(4);
-        let mut numbers = numbers.filter_map(|bytes| bytes.try_into().ok().map(i32::from_be_bytes));
+        let numbers = response.assignment.as_chunks().0;
+        let mut numbers = numbers.iter().copied().map(i32::from_be_bytes);
         let membership = Membership {
             generation: joined.generation_id,
             topic,
@@ -263,7 +263,8 @@ impl GroupMember {
             // Rejoin as a new member. The old member stays in the group until its session expires, unless it is a static
             // member, which the new member replaces.
             2 => {
-                self.former_id = Some(std::mem::take(&mut self.id)).filter(|_| self.instance_id.is_some());
+                let id = std::mem::take(&mut self.id);
+                self.former_id = self.instance_id.is_some().then_some(id);
                 return false;
             }
             _ => {}

@@ -14,7 +14,6 @@ use crate::{command, programs, root, target};
 
 /// The minor version of the oldest supported glibc, which is that of RHEL 8 and Debian 10.
 pub(super) const GLIBC_MINOR: u32 = 28;
-const GCC_VERSION: &str = "14.3.0";
 /// A separate target directory, so that these builds and those with the machine's compiler keep their caches.
 const BUILD_DIRECTORY: &str = "dist-build";
 
@@ -55,13 +54,21 @@ fn path_mappings() -> Result<[String; 3]> {
     ])
 }
 
+/// Returns the newest version that could be installed and tested for the target.
+fn gcc_version(architecture: Architecture) -> &'static str {
+    match architecture {
+        Architecture::X86_64 => "16.2.0",
+        Architecture::Aarch64 => "15.2.0",
+    }
+}
+
 impl Toolchain {
     pub(crate) fn install(architecture: Architecture) -> Result<Self> {
         let platform = match architecture {
             Architecture::X86_64 => "linux-64",
             Architecture::Aarch64 => "linux-aarch64",
         };
-        let compiler = format!("gcc_impl_{platform}={GCC_VERSION}");
+        let compiler = format!("gcc_impl_{platform}={}", gcc_version(architecture));
         let sysroot = format!("sysroot_{platform}=2.{GLIBC_MINOR}");
         let home = programs::install_conda_packages(&format!("gcc-{}", architecture.name()), &[&compiler, &sysroot])?;
         let toolchain = Self { architecture, home };
@@ -127,14 +134,7 @@ impl Toolchain {
     fn cargo(&self, subcommand: &str) -> Command {
         let rust_target = self.architecture.rust_target();
         let mut cargo = command::cargo();
-        // Without rustup, the standard library of another architecture may be available only for an older compiler.
-        cargo.args([
-            subcommand,
-            "--locked",
-            "--ignore-rust-version",
-            "--target",
-            &rust_target,
-        ]);
+        cargo.args([subcommand, "--locked", "--target", &rust_target]);
         cargo.arg("--target-dir").arg(target().join(BUILD_DIRECTORY));
         let suffix = rust_target.replace('-', "_");
         cargo.env(
@@ -153,7 +153,10 @@ impl Toolchain {
     }
 
     fn compiler_directory(&self) -> PathBuf {
-        self.home.join("lib/gcc").join(self.prefix()).join(GCC_VERSION)
+        self.home
+            .join("lib/gcc")
+            .join(self.prefix())
+            .join(gcc_version(self.architecture))
     }
 
     fn sysroot(&self) -> PathBuf {

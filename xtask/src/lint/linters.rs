@@ -8,8 +8,8 @@ use anyhow::Result;
 use crate::programs::{install_once, install_python_packages, require};
 use crate::{command, compat, target};
 
-const PYTHON_PACKAGES: [&str; 2] = ["ruff==0.17.8", "mypy==2.5.0"];
-const NPM_PACKAGES: [&str; 3] = ["eslint@9.39.1", "@eslint/js@9.39.1", "globals@17.15.1"];
+const PYTHON_PACKAGES: [&str; 2] = ["ruff==0.17.9", "mypy==2.5.0"];
+const NPM_PACKAGES: [&str; 3] = ["eslint@10.17.0", "@eslint/js@10.0.1", "globals@17.16.0"];
 
 /// The ESLint configuration. It allows the globals of browsers and of Node.js, because the project has scripts for both.
 const ESLINT_CONFIG: &str = r#"const js = require("@eslint/js");
@@ -34,7 +34,7 @@ pub(super) fn go(paths: &[&str]) -> Result<()> {
 pub(super) fn python(paths: &[&str]) -> Result<()> {
     let home = install_python_packages("python", &PYTHON_PACKAGES)?;
     let mut ruff = command::new(home.join("bin/ruff"));
-    command::execute(ruff.args(["check", "--no-cache"]).args(paths))?;
+    command::execute(ruff.args(["check", "--no-cache", "--target-version=py315"]).args(paths))?;
     // Run mypy once per script, because scripts in different directories may have the same module name, which is an error
     // within a single mypy run.
     for path in paths {

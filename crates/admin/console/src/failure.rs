@@ -5,7 +5,7 @@ use axum::response::{IntoResponse, Response};
 use klamm_client::ClientError;
 use klamm_protocol::ApiKey;
 use klamm_types::ErrorCode;
-use maud::{Markup, Render, html};
+use maud::{Output, ToHtml, html};
 
 use crate::pages::{Page, Section};
 use crate::render::Name;
@@ -108,9 +108,9 @@ fn describe(code: ErrorCode) -> String {
 }
 
 /// Renders the failure as a notice, which a page shows above a form or in place of a table.
-impl Render for Failure {
-    fn render(&self) -> Markup {
-        html! { p.notice.bad role="alert" { (Name(&self.reason, 1000)) } }
+impl ToHtml for Failure {
+    fn append_html_to(&self, output: &mut Output) {
+        output.push(html! { p.notice.bad role="alert" { (Name(&self.reason, 1000)) } });
     }
 }
 

@@ -3,7 +3,6 @@
 //! A large body reserves its size from a pool. Small bodies are limited only by the number of connections, so slow clients
 //! that exhaust a pool do not delay lookups.
 
-use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -112,9 +111,9 @@ impl From<Vec<u8>> for BufferedBody {
 /// Yields the body in pieces, so that the reservation lasts until the client has read most of it.
 impl Body for BufferedBody {
     type Data = Bytes;
-    type Error = Infallible;
+    type Error = !;
 
-    fn poll_frame(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+    fn poll_frame(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, !>>> {
         let length = self.bytes.len().min(SMALL_BODY_BYTES_MAX);
         let mut piece = self.bytes.split_to(length);
         if self.is_large() {

@@ -3,7 +3,7 @@
 
 use std::fmt::Write as _;
 
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use jiff::tz::TimeZone;
 
 use crate::failure::{Failure, bail};
@@ -42,7 +42,7 @@ impl DateFormat {
     /// Formats a time given in milliseconds since the epoch.
     pub(crate) fn format(&self, ms: i64) -> String {
         let time = jiff::Timestamp::from_millisecond(ms).unwrap_or_default();
-        let time = time.to_zoned(self.zone.clone());
+        let time = time.to_zoned_datetime(self.zone.clone());
         let mut formatted = String::new();
         for part in &self.parts {
             match part {
@@ -64,7 +64,7 @@ fn push_text(parts: &mut Vec<Part>, c: char) {
     }
 }
 
-fn field_value(time: &Zoned, letter: char, count: usize) -> i64 {
+fn field_value(time: &ZonedDateTime, letter: char, count: usize) -> i64 {
     match letter {
         'y' if count == 2 => i64::from(time.year() % 100),
         'y' => i64::from(time.year()),

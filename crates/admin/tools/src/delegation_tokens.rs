@@ -366,7 +366,7 @@ fn print_row(
 /// Formats a time with Java's pattern `yyyy-MM-dd'T'HH:mm`, in the local time zone.
 fn format_time(ms: i64) -> String {
     let time = jiff::Timestamp::from_millisecond(ms).unwrap_or_default();
-    let local = time.to_zoned(jiff::tz::TimeZone::system());
+    let local = time.to_zoned_datetime(jiff::tz::TimeZone::system());
     local.strftime("%Y-%m-%dT%H:%M").to_string()
 }
 

@@ -243,7 +243,7 @@ impl RecordSource {
         };
         let start = subscription
             .start
-            .or(Some(self.config.reset).filter(|_| !self.config.forbids_reset));
+            .or((!self.config.forbids_reset).then_some(self.config.reset));
         let is_group = self.is_group();
         // A group has its own checks for new partitions, so it requests a named topic only once.
         if is_group && matches!(subscription.topics, Topics::Named(_)) && self.next_refresh != Monotonic::default() {

@@ -337,7 +337,7 @@ fn compare(replicas: &[i32], fetched: &ReplicaData) -> Comparison {
 /// Formats the current time with Java's pattern `yyyy-MM-dd HH:mm:ss,SSS`.
 fn format_now(terminal: &Terminal<'_>) -> String {
     let wall = jiff::Timestamp::from_millisecond(terminal.io.clock.wall().0).unwrap_or_default();
-    let local = wall.to_zoned(jiff::tz::TimeZone::system());
+    let local = wall.to_zoned_datetime(jiff::tz::TimeZone::system());
     local.strftime("%Y-%m-%d %H:%M:%S,%3f").to_string()
 }
 

@@ -82,7 +82,7 @@ fn serve(host: &SimHost) {
 fn start_client(host: &SimHost, lines: Lines) {
     let io = host.io();
     io.clone().tasks.spawn(TaskKind::Workload, async move {
-        for round in 0.. {
+        for round in 0..u32::MAX {
             time::sleep(Duration::from_millis(io.random.below(300))).await;
             let peer = ["a", "b", "c"][io.random.below(3) as usize];
             let exchange = async {

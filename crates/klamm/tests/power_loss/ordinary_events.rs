@@ -74,7 +74,7 @@ async fn purge(client: &Client) {
 async fn write_for_ever(client: &Client, acknowledged: &RefCell<[Records; 2]>) {
     let plain = async {
         let producer = Producer::new(client.clone(), ProducerConfig::default());
-        for number in 0.. {
+        for number in 0..1_000_000 {
             let record = send(client, &producer, "t", number).await;
             acknowledged.borrow_mut()[0].extend(record);
             for topic in ["compacted", "deleted", "repartition"] {
@@ -85,7 +85,7 @@ async fn write_for_ever(client: &Client, acknowledged: &RefCell<[Records; 2]>) {
         }
     };
     let transactional = async {
-        for number in 0.. {
+        for number in 0..1_000_000 {
             let producer = Producer::new(client.clone(), transactional_config("id"));
             if producer.init_transactions().await.is_ok()
                 && let Some(record) = send(client, &producer, "transactional", number).await

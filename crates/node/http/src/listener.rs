@@ -2,7 +2,6 @@
 //!
 //! A [`ConnectionPolicy`] limits the connections. Requests are handled on a thread that serves no Kafka clients.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -172,7 +171,7 @@ where
         async move {
             let response = response.await;
             connection.finish_request();
-            Ok::<_, Infallible>(response)
+            Ok::<_, !>(response)
         }
     });
     Ok(builder.serve_connection(TokioIo::new(stream), service).await?)

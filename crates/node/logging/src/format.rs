@@ -7,7 +7,7 @@
 
 use std::fmt::{self, Write as _};
 
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use serde_json::{Map, Value, json};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level};
@@ -37,7 +37,7 @@ enum FieldValue {
 
 impl Format {
     /// Returns the entry's line, including the line break.
-    pub(super) fn line(self, entry: &Entry, time: &Zoned) -> String {
+    pub(super) fn line(self, entry: &Entry, time: &ZonedDateTime) -> String {
         match self {
             Self::Text => entry.to_text(time),
             Self::Json => entry.to_json(time),
@@ -61,7 +61,7 @@ impl Entry {
         entry
     }
 
-    fn to_text(&self, time: &Zoned) -> String {
+    fn to_text(&self, time: &ZonedDateTime) -> String {
         let mut line = format!("[{}] {} ", time.strftime("%Y-%m-%d %H:%M:%S,%3f"), self.level);
         push_escaped(&mut line, &self.message);
         // Writing into a String cannot fail.
@@ -76,7 +76,7 @@ impl Entry {
         line
     }
 
-    fn to_json(&self, time: &Zoned) -> String {
+    fn to_json(&self, time: &ZonedDateTime) -> String {
         let mut object = json!({
             "timestamp": time.strftime("%Y-%m-%dT%H:%M:%S.%3f%:z").to_string(),
             "level": self.level.as_str(),
@@ -177,7 +177,10 @@ mod tests {
         let entries = Arc::new(Mutex::new(Vec::new()));
         tracing::subscriber::with_default(tracing_subscriber::registry().with(Capture(entries.clone())), log);
         let time = jiff::Timestamp::from_millisecond(1_005).unwrap();
-        format.line(&entries.lock()[0], &time.to_zoned(TimeZone::fixed(tz::offset(2))))
+        format.line(
+            &entries.lock()[0],
+            &time.to_zoned_datetime(TimeZone::fixed(tz::offset(2))),
+        )
     }
 
     #[test]

@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use anyhow::Context as _;
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use klamm_config_loader::LocalSource;
 use klamm_io::{Metrics, ProcessEnvironment, RealDisk};
 use tracing::{Event, Level, Subscriber};
@@ -158,7 +158,7 @@ fn copy_error_to_file(message: &str) {
         && let Some(file) = &output.writers.file
     {
         let entry = Entry::new(Level::ERROR, "kafka.Kafka$", message);
-        file.push(&output.format.line(&entry, &Zoned::now()), false);
+        file.push(&output.format.line(&entry, &ZonedDateTime::now()), false);
     }
 }
 
@@ -214,7 +214,7 @@ fn start(settings: Settings, file: Option<LogFile>, stdout: StdoutUse) {
 impl<S: Subscriber> Layer<S> for OutputLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let output = self.0;
-        let line = output.format.line(&Entry::from_event(event), &Zoned::now());
+        let line = output.format.line(&Entry::from_event(event), &ZonedDateTime::now());
         let is_for_stdout = match output.stdout {
             StdoutUse::All => true,
             StdoutUse::Startup => {

@@ -52,22 +52,19 @@ impl AbortedTxn {
             self.last_offset.0,
             self.last_stable_offset.0,
         ];
-        for (slot, field) in bytes[2..].chunks_exact_mut(8).zip(fields) {
-            slot.copy_from_slice(&field.to_be_bytes());
+        for (slot, field) in bytes[2..].as_chunks_mut().0.iter_mut().zip(fields) {
+            *slot = field.to_be_bytes();
         }
         bytes
     }
 
     /// Decodes an entry. Returns `None` for an unknown version.
-    fn decode(bytes: &[u8]) -> Option<Self> {
+    fn decode(bytes: &[u8; Self::SIZE]) -> Option<Self> {
         let (version, rest) = bytes.split_first_chunk()?;
         if i16::from_be_bytes(*version) != Self::VERSION {
             return None;
         }
-        let mut fields = rest.chunks_exact(8).filter_map(|field| {
-            let bytes: [u8; 8] = field.try_into().ok()?;
-            Some(i64::from_be_bytes(bytes))
-        });
+        let mut fields = rest.as_chunks().0.iter().copied().map(i64::from_be_bytes);
         Some(Self {
             producer_id: ProducerId(fields.next()?),
             first_offset: Offset(fields.next()?),
@@ -84,7 +81,7 @@ pub(crate) fn encode(entries: &[AbortedTxn]) -> Vec<u8> {
 
 /// Parses the complete entries of a file. Returns `None` if they are invalid or out of order.
 pub(crate) fn parse(base_offset: Offset, bytes: &[u8]) -> Option<Vec<AbortedTxn>> {
-    let decoded = bytes.chunks_exact(AbortedTxn::SIZE).map(AbortedTxn::decode);
+    let decoded = bytes.as_chunks().0.iter().map(AbortedTxn::decode);
     let entries: Option<Vec<AbortedTxn>> = decoded.collect();
     entries
         .filter(|entries| entries.iter().all(|e| e.last_offset >= base_offset))

@@ -2,7 +2,7 @@
 
 use axum::extract::Query;
 use klamm_authorizer::{Acl, AclFilter, PatternType, PermissionType, ResourceType, WILDCARD, WILDCARD_PRINCIPAL};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::{Page, PageResult, Section, Visit, confirmation, field, select_field};
@@ -79,7 +79,7 @@ pub(crate) async fn page(Visit(console, visitor): Visit, Query(params): Query<Pa
     Ok(Page::new(Section::Acls, "ACLs", body).live())
 }
 
-pub(super) fn authorizer_note(cluster: &Cluster) -> Markup {
+pub(super) fn authorizer_note(cluster: &Cluster) -> Html {
     let config = cluster.config();
     let default = config.properties().get("allow.everyone.if.no.acl.found");
     html! {
@@ -93,7 +93,7 @@ pub(super) fn authorizer_note(cluster: &Cluster) -> Markup {
     }
 }
 
-fn cells(acl: &Acl) -> Markup {
+fn cells(acl: &Acl) -> Html {
     let is_allowed = acl.permission_type == PermissionType::ALLOW;
     html! {
         td data-label="Resource type" { (acl.resource_type.title()) }

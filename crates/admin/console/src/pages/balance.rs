@@ -4,7 +4,7 @@ use axum::extract::Query;
 use klamm_balancer::{BalancerMode, OngoingMove, Report, Settings};
 use klamm_planner::{BlockedPartition, BrokerLoad, BrokerSummary, Move};
 use klamm_types::{NodeId, TopicPartition};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::{Page, PageResult, Section, Visit, acl_note};
@@ -51,7 +51,7 @@ pub(crate) async fn page(Visit(console, visitor): Visit, Query(params): Query<Pa
     Ok(Page::new(Section::Balance, "Balance", body).live())
 }
 
-fn summary(settings: &Settings, report: &Report) -> Markup {
+fn summary(settings: &Settings, report: &Report) -> Html {
     html! {
         dl.figures {
             (figure("State", report.state()))
@@ -70,7 +70,7 @@ fn summary(settings: &Settings, report: &Report) -> Markup {
 }
 
 /// Renders a bar chart with one row per broker. Each value is also given as text.
-fn distribution(brokers: &[BrokerSummary]) -> Markup {
+fn distribution(brokers: &[BrokerSummary]) -> Html {
     let top = |measure: &Measure| {
         let loads = brokers.iter().flat_map(|broker| [&broker.before, &broker.after]);
         loads.map(measure.of).max().unwrap_or(0)
@@ -95,7 +95,7 @@ fn distribution(brokers: &[BrokerSummary]) -> Markup {
     }
 }
 
-fn bars(measure: &Measure, broker: &BrokerSummary, top: u64) -> Markup {
+fn bars(measure: &Measure, broker: &BrokerSummary, top: u64) -> Html {
     let now = (measure.of)(&broker.before);
     let planned = (measure.of)(&broker.after);
     let width = |value: u64| format!("{:.1}", value as f64 * 100.0 / top.max(1) as f64);
@@ -108,7 +108,7 @@ fn bars(measure: &Measure, broker: &BrokerSummary, top: u64) -> Markup {
     }
 }
 
-fn lists(report: &Report, visitor: &Visitor, params: &Params) -> Markup {
+fn lists(report: &Report, visitor: &Visitor, params: &Params) -> Html {
     let sees = |partition: &TopicPartition| visitor.sees_topic(&partition.topic);
     let moving: Vec<&OngoingMove> = report.moves.iter().filter(|ongoing| sees(&ongoing.partition)).collect();
     let blocked: Vec<&BlockedPartition> = report
@@ -133,7 +133,7 @@ fn lists(report: &Report, visitor: &Visitor, params: &Params) -> Markup {
 }
 
 /// Renders one page of a list of partitions, or nothing if the list is empty. `page` is the parameter with its value.
-fn list<T>(title: &str, head: Markup, items: &[&T], page: (&str, &str), row: fn(&T) -> Markup) -> Markup {
+fn list<T>(title: &str, head: Html, items: &[&T], page: (&str, &str), row: fn(&T) -> Html) -> Html {
     let paging = Paging::new(page.1, items.len());
     html! {
         @if !items.is_empty() {
@@ -144,11 +144,11 @@ fn list<T>(title: &str, head: Markup, items: &[&T], page: (&str, &str), row: fn(
     }
 }
 
-fn partition_cells(partition: &TopicPartition) -> Markup {
+fn partition_cells(partition: &TopicPartition) -> Html {
     html! { td.name { (topic_link(&partition.topic)) } td.n { (partition.partition.0) } }
 }
 
-fn ongoing_row(ongoing: &OngoingMove) -> Markup {
+fn ongoing_row(ongoing: &OngoingMove) -> Html {
     let copied = ongoing.total_bytes.saturating_sub(ongoing.remaining_bytes);
     let problem = ongoing.obstacle.as_ref().map(ToString::to_string);
     html! {
@@ -161,7 +161,7 @@ fn ongoing_row(ongoing: &OngoingMove) -> Markup {
     }
 }
 
-fn blocked_row(blocked: &BlockedPartition) -> Markup {
+fn blocked_row(blocked: &BlockedPartition) -> Html {
     html! {
         (partition_cells(&blocked.partition))
         td { (blocked.reason.name()) }
@@ -169,7 +169,7 @@ fn blocked_row(blocked: &BlockedPartition) -> Markup {
     }
 }
 
-fn planned_row(planned: &Move) -> Markup {
+fn planned_row(planned: &Move) -> Html {
     html! {
         (partition_cells(&planned.partition))
         td { (name(&planned.to_string())) }

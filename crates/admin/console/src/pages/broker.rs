@@ -8,7 +8,7 @@ use axum::extract::{Path, Query};
 use klamm_metadata::{BrokerRegistration, MetadataImage, PartitionRegistration};
 use klamm_server::{ClientList, ClientSummary};
 use klamm_types::{NodeId, TopicPartition};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::{Page, PageResult, Section, Tab, TabbedPage, Visit, acl_note, field, overview, select_field};
@@ -142,7 +142,7 @@ pub(super) fn registration(cluster: &Cluster, id: i32) -> Result<Arc<BrokerRegis
 }
 
 /// Wraps `body` in the broker's heading and tabs. `tab` is the suffix of the page's path.
-pub(super) fn broker_layout(visitor: &Visitor, broker: NodeId, tab: &str, body: Markup) -> Page {
+pub(super) fn broker_layout(visitor: &Visitor, broker: NodeId, tab: &str, body: Html) -> Page {
     let page = TabbedPage {
         section: Section::Cluster,
         heading: &format!("Broker {broker}"),
@@ -201,7 +201,7 @@ impl ReplicaRole {
 }
 
 /// Renders the broker's state and addresses. `by_role` has the number of replicas with each [`ReplicaRole`].
-fn summary(visitor: &Visitor, broker: &BrokerRegistration, problems: &BrokerProblems, by_role: [usize; 4]) -> Markup {
+fn summary(visitor: &Visitor, broker: &BrokerRegistration, problems: &BrokerProblems, by_role: [usize; 4]) -> Html {
     html! {
         p.faint {
             (overview::broker_state(broker, problems))
@@ -218,7 +218,7 @@ fn summary(visitor: &Visitor, broker: &BrokerRegistration, problems: &BrokerProb
     }
 }
 
-fn partitions(replicas: &[Replica<'_>], storage: &BTreeMap<TopicPartition, ReplicaStorage>) -> Markup {
+fn partitions(replicas: &[Replica<'_>], storage: &BTreeMap<TopicPartition, ReplicaStorage>) -> Html {
     let head = html! {
         th { "Topic" } th.n { "Partition" } th { "Role" } th { "Replicas" } th { "In sync" } th.n { "Size" } th { "Directory" }
     };
@@ -241,7 +241,7 @@ fn partitions(replicas: &[Replica<'_>], storage: &BTreeMap<TopicPartition, Repli
     table("Partitions", head, rows)
 }
 
-fn client_table(broker: NodeId, list: &ClientList, params: &Params) -> Markup {
+fn client_table(broker: NodeId, list: &ClientList, params: &Params) -> Html {
     let filter = params.q.trim().to_lowercase();
     let is_match = |client: &&ClientSummary| {
         [&client.client_id, &client.principal, &client.address]

@@ -3,7 +3,7 @@
 use axum::extract::Query;
 use klamm_server::RecentChange;
 use klamm_types::Timestamp;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{FieldList, Page, PageResult, Section, Tab, TabbedPage, Visit, field, overview, select_field};
 use crate::cluster::Cluster;
@@ -46,7 +46,7 @@ pub(crate) async fn history_page(Visit(console, visitor): Visit, Query(params): 
     Ok(with_tabs(&visitor, "/history", body).failed(results.as_ref().err()))
 }
 
-async fn search(console: &Console, visitor: &Visitor, params: &FieldList) -> Result<Markup, Failure> {
+async fn search(console: &Console, visitor: &Visitor, params: &FieldList) -> Result<Html, Failure> {
     let filter = parse_filter(params, console.cluster.now())?;
     let page = console
         .history
@@ -103,7 +103,7 @@ fn parse_filter(params: &FieldList, now: i64) -> Result<ChangeFilter, Failure> {
     })
 }
 
-fn with_tabs(visitor: &Visitor, selected: &str, body: Markup) -> Page {
+fn with_tabs(visitor: &Visitor, selected: &str, body: Html) -> Page {
     let page = TabbedPage {
         section: Section::Changes,
         heading: "Changes",
@@ -113,7 +113,7 @@ fn with_tabs(visitor: &Visitor, selected: &str, body: Markup) -> Page {
     page.render(visitor, |suffix| format!("/changes{suffix}"), body)
 }
 
-async fn listing(console: &Console, visitor: &Visitor, changes: Vec<Change>, empty_notice: &str) -> Markup {
+async fn listing(console: &Console, visitor: &Visitor, changes: Vec<Change>, empty_notice: &str) -> Html {
     let traffic = console.traffic(visitor).await;
     let published = console.cluster.published();
     let changes = with_requesters(changes, traffic.as_ref().map_or(&[], |traffic| &traffic.changes));
@@ -143,7 +143,7 @@ async fn listing(console: &Console, visitor: &Visitor, changes: Vec<Change>, emp
 }
 
 /// Renders the requesters of a change. The principal is always shown, because a client can choose any client ID.
-fn requester_list(cluster: &Cluster, change: &Change, requesters: &[&RecentChange]) -> Markup {
+fn requester_list(cluster: &Cluster, change: &Change, requesters: &[&RecentChange]) -> Html {
     html! {
         @for (index, request) in requesters.iter().enumerate() {
             div { @if index > 0 { "or " } (name(&request.principal)) }

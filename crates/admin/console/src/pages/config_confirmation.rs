@@ -3,7 +3,7 @@
 use klamm_config::{Scope, TopicConfig, keys};
 use klamm_metadata::TopicImage;
 use klamm_record_text::units::format_value;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::cluster::Cluster;
 use crate::render::{name, topic_url};
@@ -16,7 +16,7 @@ pub(super) fn question(
     topic: &TopicImage,
     key: &str,
     value: Option<&str>,
-) -> Option<Markup> {
+) -> Option<Html> {
     let mut overrides = cluster.topic_overrides(&topic.name);
     if let Some(value) = value {
         // The controller rejects an invalid value.

@@ -8,7 +8,7 @@ use klamm_config::{ConfigSource, DefaultValue, Scope, hide_secrets};
 use klamm_metadata::{ConfigResource, ResourceType, TopicImage};
 use klamm_protocol::messages::describe_configs_response::DescribeConfigsResourceResult as Entry;
 use klamm_record_text::units;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::{
@@ -162,7 +162,7 @@ fn render_topic_page(
 }
 
 /// Renders the search form and the keys that match it, with explicitly set keys before defaults.
-fn listing(scope: Scope, entries: &[Entry], params: &Setting) -> Markup {
+fn listing(scope: Scope, entries: &[Entry], params: &Setting) -> Html {
     let filter = params.q.to_lowercase();
     let is_match = |entry: &&Entry| {
         let description = scope
@@ -211,7 +211,7 @@ fn listing(scope: Scope, entries: &[Entry], params: &Setting) -> Markup {
 }
 
 /// Renders a configuration value without secrets. A value in milliseconds or bytes is also shown in a larger unit.
-fn value(key: &str, text: Option<&str>) -> Markup {
+fn value(key: &str, text: Option<&str>) -> Html {
     let amount = text
         .and_then(|text| text.parse::<i64>().ok())
         .filter(|amount| *amount >= 1000);

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use axum::extract::Query;
 use klamm_client::{GroupPosition, UnreadByPosition};
 use klamm_types::TopicPartition;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::{Page, PageResult, Section, Tab, TabbedPage, Visit, confirmation, groups, streams};
@@ -110,7 +110,7 @@ pub(super) async fn load(cluster: &Cluster, visitor: &Visitor, id: &str) -> Resu
 }
 
 /// Wraps `body` in the group's heading and tabs. `tab` is the suffix of the page's path.
-pub(super) fn group_layout(visitor: &Visitor, id: &str, tab: &str, body: Markup) -> Page {
+pub(super) fn group_layout(visitor: &Visitor, id: &str, tab: &str, body: Html) -> Page {
     let page = TabbedPage {
         section: Section::Groups,
         heading: id,
@@ -126,7 +126,7 @@ pub(super) fn group_layout(visitor: &Visitor, id: &str, tab: &str, body: Markup)
     page.render(visitor, |suffix| url(&format!("/group{suffix}"), &[("id", id)]), body)
 }
 
-fn description(group: &Group) -> Markup {
+fn description(group: &Group) -> Html {
     let details = &group.details;
     html! {
         p.faint {
@@ -153,7 +153,7 @@ fn rows_of(group: &Group) -> Vec<(&TopicPartition, Row<'_>)> {
     rows.into_iter().collect()
 }
 
-fn partitions(group: &Group, rows: &[(&TopicPartition, Row<'_>)], unread: &UnreadByPosition, now: i64) -> Markup {
+fn partitions(group: &Group, rows: &[(&TopicPartition, Row<'_>)], unread: &UnreadByPosition, now: i64) -> Html {
     let is_share_group = group.kind == "share";
     let row = |partition: &TopicPartition, row: &Row<'_>| {
         let lag = row.position.map(|position| Lag::at_position(position, unread, now));
@@ -202,7 +202,7 @@ fn partitions(group: &Group, rows: &[(&TopicPartition, Row<'_>)], unread: &Unrea
     }
 }
 
-fn members(group: &Group, page: &str) -> Markup {
+fn members(group: &Group, page: &str) -> Html {
     let paging = Paging::new(page, group.members.len());
     let has_epochs = group.details.epoch.is_some();
     let has_subscriptions = group.members.iter().any(|member| !member.subscription.is_empty());
@@ -234,7 +234,7 @@ fn members(group: &Group, page: &str) -> Markup {
     }
 }
 
-fn assignment(partitions: &[TopicPartition]) -> Markup {
+fn assignment(partitions: &[TopicPartition]) -> Html {
     let shown = &partitions[..partitions.len().min(ASSIGNED_SHOWN)];
     html! {
         @for topic_partitions in shown.chunk_by(|a, b| a.topic == b.topic) {

@@ -2,7 +2,7 @@
 
 use axum::extract::Query;
 use klamm_server::{ClientReport, GroupTelemetry, ReportedValue, TelemetryQuery};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::group::{group_layout, load};
@@ -61,7 +61,7 @@ pub(crate) async fn page(Visit(console, visitor): Visit, Query(params): Query<Pa
     Ok(group_layout(&visitor, &group.id, "/metrics", body).live())
 }
 
-fn values(rows: &[(&ClientReport, &ReportedValue)]) -> Markup {
+fn values(rows: &[(&ClientReport, &ReportedValue)]) -> Html {
     let head = html! { th { "Client" } th { "Metric" } th { "Labels" } th.n { "Value" } th.n { "Age" } };
     let rows = html! {
         @for (client, value) in rows {

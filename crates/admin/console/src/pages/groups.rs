@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use axum::extract::Query;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::{Page, Section, Visit, acl_note, confirmation, field, sortable_header};
@@ -36,7 +36,7 @@ pub(crate) async fn page(Visit(console, visitor): Visit, Query(params): Query<Pa
     Page::new(Section::Groups, "Groups", body).live()
 }
 
-fn listing(lags: &Lags, params: &Params) -> Markup {
+fn listing(lags: &Lags, params: &Params) -> Html {
     let filter = params.q.trim().to_lowercase();
     let mut groups: Vec<_> = lags
         .groups
@@ -88,7 +88,7 @@ fn listing(lags: &Lags, params: &Params) -> Markup {
 }
 
 /// Renders warnings about groups that are missing from cluster-wide results.
-pub(super) fn missing_groups_notice(lags: &Lags) -> Markup {
+pub(super) fn missing_groups_notice(lags: &Lags) -> Html {
     html! {
         @for (broker, failure) in &lags.failures {
             p.notice.warn { "Cannot list the groups on broker " (broker) ". " (failure.reason) }
@@ -101,7 +101,7 @@ pub(super) fn missing_groups_notice(lags: &Lags) -> Markup {
     }
 }
 
-pub(super) fn state(state: &str) -> Markup {
+pub(super) fn state(state: &str) -> Html {
     let is_changing = !["Stable", "Empty", "Dead"].contains(&state);
     html! { span.tag.good[state == "Stable"].warn[is_changing] { (name(state)) } }
 }
@@ -111,7 +111,7 @@ pub(super) fn points(trend: &Trend) -> Vec<(i64, f64)> {
 }
 
 /// Renders the lag trend of a group whose current lag is `lag`.
-pub(super) fn trend(lag: Option<Lag>, trend: &Trend) -> Markup {
+pub(super) fn trend(lag: Option<Lag>, trend: &Trend) -> Html {
     let description = lag.filter(|lag| !lag.is_partial).and_then(|lag| match trend.slope() {
         _ if lag.records == 0 => Some("caught up".to_owned()),
         Some(slope) if slope >= STEADY => Some(format!("growing by {}/s", rate(slope))),

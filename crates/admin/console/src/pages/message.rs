@@ -7,7 +7,7 @@ use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::IntoResponse;
 use klamm_record_text::{Format, TopicFormats};
 use klamm_schema::SchemaId;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::{FormResult, PageResult, Visit, confirmation, select_field, topic};
@@ -44,7 +44,7 @@ impl FormatParams {
         [("key_format", &self.key_format), ("value_format", &self.value_format)]
     }
 
-    pub(super) fn fields(&self) -> Markup {
+    pub(super) fn fields(&self) -> Html {
         let options = Format::ALL.map(|format| match format {
             Format::Auto => ("", "automatic"),
             format => (format.name(), format.name()),
@@ -163,7 +163,7 @@ pub(super) fn has_content(message: &Message) -> bool {
     )
 }
 
-pub(super) fn headers(message: &Message) -> Markup {
+pub(super) fn headers(message: &Message) -> Html {
     html! {
         @if !message.headers.is_empty() {
             dl.headers {
@@ -177,7 +177,7 @@ pub(super) fn headers(message: &Message) -> Markup {
 }
 
 /// Renders a label that shows the kind of a message, if the message is not an ordinary record.
-pub(super) fn kind(message: &Message) -> Markup {
+pub(super) fn kind(message: &Message) -> Html {
     let producer = message.producer_id.unwrap_or(-1);
     html! {
         @match &message.kind {

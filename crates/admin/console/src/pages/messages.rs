@@ -9,7 +9,7 @@ use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::{IntoResponse, Redirect};
 use klamm_metadata::TopicImage;
 use klamm_record_text::{RecordFilter, SearchScope, parse_partitions};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::message::FormatParams;
@@ -118,7 +118,7 @@ pub(crate) async fn download(
 }
 
 /// Renders one search line, and the other fields folded away. They are unfolded after an error, which the user must correct.
-fn search_form(params: &Params, has_failed: bool) -> Markup {
+fn search_form(params: &Params, has_failed: bool) -> Html {
     let from = match params.from.as_str() {
         _ if params.follow.is_some() => "newest",
         "after" => "oldest",
@@ -279,7 +279,7 @@ fn parse_offsets(text: &str, count_max: usize) -> Result<ByPartition<i64>, Failu
     offsets.ok_or_else(|| Failure::invalid("The URL is invalid. Repeat the search."))
 }
 
-fn listing(topic: &TopicImage, params: &Params, messages: &MessagePage) -> Markup {
+fn listing(topic: &TopicImage, params: &Params, messages: &MessagePage) -> Html {
     let next = match &messages.next {
         Some(Start::Before(offsets)) => Some(("before", "Older", offsets)),
         Some(Start::From(offsets)) => Some(("after", "Newer", offsets)),
@@ -335,7 +335,7 @@ fn listing(topic: &TopicImage, params: &Params, messages: &MessagePage) -> Marku
 }
 
 /// Renders the distinct reasons why keys and values were not decoded.
-fn decoding_warnings(page: &MessagePage) -> Markup {
+fn decoding_warnings(page: &MessagePage) -> Html {
     let payloads = page
         .messages
         .iter()
@@ -356,7 +356,7 @@ fn decoding_warnings(page: &MessagePage) -> Markup {
     }
 }
 
-fn row(topic: &TopicImage, params: &Params, record: &Message) -> Markup {
+fn row(topic: &TopicImage, params: &Params, record: &Message) -> Html {
     let link = url(
         &message::message_url(&topic.name, record.partition, record.offset),
         &params.formats.query(),

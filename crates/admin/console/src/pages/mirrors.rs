@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use axum::extract::Query;
 use klamm_metadata::TopicImage;
 use klamm_mirror::status::{Finding, Health, Lag, MirrorStatus, TopicStatus};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::{Page, PageResult, Section, Visit, acl_note};
@@ -46,7 +46,7 @@ pub(crate) async fn page(Visit(console, visitor): Visit, Query(params): Query<Pa
 }
 
 /// Renders the explanation why a mirrored topic rejects writes, or nothing for another topic.
-pub(super) fn topic_notice(cluster: &Cluster, visitor: &Visitor, topic: &TopicImage) -> Markup {
+pub(super) fn topic_notice(cluster: &Cluster, visitor: &Visitor, topic: &TopicImage) -> Html {
     html! {
         @if cluster.is_mirrored(topic) {
             p.notice {
@@ -57,7 +57,7 @@ pub(super) fn topic_notice(cluster: &Cluster, visitor: &Visitor, topic: &TopicIm
     }
 }
 
-fn mirror_section(status: &MirrorStatus, params: &Params) -> Markup {
+fn mirror_section(status: &MirrorStatus, params: &Params) -> Html {
     let mirror = &status.mirror;
     let (class, word) = match status.health() {
         Health::Failed => ("bad", "failed"),
@@ -95,7 +95,7 @@ fn mirror_section(status: &MirrorStatus, params: &Params) -> Markup {
     }
 }
 
-fn topic_row(topic: &TopicStatus) -> Markup {
+fn topic_row(topic: &TopicStatus) -> Html {
     let [records, time] = format_lag(topic.lag());
     html! {
         tr {
@@ -109,12 +109,12 @@ fn topic_row(topic: &TopicStatus) -> Markup {
     }
 }
 
-fn format_lag(lag: Lag) -> [Markup; 2] {
+fn format_lag(lag: Lag) -> [Html; 2] {
     [lag.records.map(count), lag.seconds().map(duration)].map(or_dash)
 }
 
 /// Renders the copied share of the offsets. Returns `None` if there is no topic, or if any partition's lag is unknown.
-fn progress_bar<'a>(topics: impl Iterator<Item = &'a TopicStatus>) -> Option<Markup> {
+fn progress_bar<'a>(topics: impl Iterator<Item = &'a TopicStatus>) -> Option<Html> {
     let mut partitions = topics.flat_map(|topic| &topic.partitions).peekable();
     partitions.peek()?;
     let mut copied = 0_u128;
@@ -128,7 +128,7 @@ fn progress_bar<'a>(topics: impl Iterator<Item = &'a TopicStatus>) -> Option<Mar
     Some(html! { progress value=(percent) max="100" aria-label="Copied" {} " " (percent) "%" })
 }
 
-fn findings(findings: &[Finding], class: &str) -> Markup {
+fn findings(findings: &[Finding], class: &str) -> Html {
     html! {
         @for finding in findings.iter().take(FINDINGS_MAX) {
             p class={ "notice " (class) } { (Name(&finding.to_string(), MESSAGE_LENGTH_MAX)) }

@@ -46,7 +46,7 @@ use axum::extract::{FromRequestParts, State};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Redirect, Response};
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 use serde::Deserialize;
 
 use crate::cluster::Cluster;
@@ -62,7 +62,7 @@ use crate::visitor::{Permission, Visitor};
 pub(crate) struct Page {
     section: Section,
     title: String,
-    body: Markup,
+    body: Html,
     status: StatusCode,
     /// The refresh interval of the elements marked `data-live`, in milliseconds.
     live_ms: Option<u32>,
@@ -102,7 +102,7 @@ type PageResult = Result<Page, Failure>;
 type FormResult = Result<Response, Failure>;
 
 impl Page {
-    pub(crate) fn new(section: Section, title: &str, body: Markup) -> Self {
+    pub(crate) fn new(section: Section, title: &str, body: Html) -> Self {
         Self {
             section,
             title: title.to_owned(),
@@ -127,7 +127,7 @@ impl Page {
     }
 
     /// Wraps the page in the layout. `target` is the URL that shows the page again, or empty.
-    pub(crate) fn in_layout(self, console: &Console, visitor: &Visitor, target: &str) -> Markup {
+    pub(crate) fn in_layout(self, console: &Console, visitor: &Visitor, target: &str) -> Html {
         let cluster = &console.cluster;
         // Before the login, a page reveals only the configured name of the cluster.
         let is_admitted = !console.sessions.requires_login() || visitor.user.is_some();
@@ -232,7 +232,7 @@ fn finish_form(outcome: Result<String, Failure>, render_form: impl FnOnce(Option
 }
 
 /// Renders a page with a form below its heading, and the reason why the form was rejected.
-fn form_page(section: Section, title: &str, failure: Option<&Failure>, form: Markup) -> Page {
+fn form_page(section: Section, title: &str, failure: Option<&Failure>, form: Html) -> Page {
     Page::new(
         section,
         title,
@@ -262,7 +262,7 @@ impl FieldList {
 }
 
 /// Renders the confirmation after a change. The query only selects a fixed sentence, so a link cannot inject text.
-fn confirmation(done: &str) -> Markup {
+fn confirmation(done: &str) -> Html {
     let sentence = match done {
         "created" => "Topic created.",
         "extended" => "Partitions added.",
@@ -306,26 +306,26 @@ fn parse_number<T: FromStr + PartialOrd + Default>(label: &str, text: &str) -> R
 }
 
 /// Renders a text input with its label above it.
-fn field(label: &str, key: &str, value: &str, hint: &str) -> Markup {
+fn field(label: &str, key: &str, value: &str, hint: &str) -> Html {
     html! {
         label { span { (label) } input name=(key) value=(value) placeholder=(hint) autocomplete="off" autocapitalize="off" spellcheck="false"; }
     }
 }
 
 /// Like [`field`], for multiline text.
-fn text_area(label: &str, key: &str, value: &str, hint: &str) -> Markup {
+fn text_area(label: &str, key: &str, value: &str, hint: &str) -> Html {
     text_area_with_rows(label, key, value, hint, 4)
 }
 
 /// Like [`text_area`], with at least `rows_min` rows. A longer text gets more rows.
-fn text_area_with_rows(label: &str, key: &str, value: &str, hint: &str, rows_min: usize) -> Markup {
+fn text_area_with_rows(label: &str, key: &str, value: &str, hint: &str, rows_min: usize) -> Html {
     let rows = (value.lines().count() + 1).clamp(rows_min, TEXT_ROWS_MAX);
     // Start the content with a line break, because a browser drops the first line break after the `<textarea>` tag.
     html! { label { span { (label) } textarea name=(key) rows=(rows) placeholder=(hint) spellcheck="false" { "\n" (value) } } }
 }
 
 /// Like [`field`], for a choice among `(value, text)` options.
-fn select_field(label: &str, key: &str, selected_value: &str, options: &[(&str, &str)]) -> Markup {
+fn select_field(label: &str, key: &str, selected_value: &str, options: &[(&str, &str)]) -> Html {
     html! {
         label {
             span { (label) }
@@ -365,7 +365,7 @@ struct TabbedPage<'a> {
 
 impl TabbedPage<'_> {
     /// Wraps `body` in the heading and the tabs that the visitor may open. `url_of` builds a tab's URL from its suffix.
-    fn render(self, visitor: &Visitor, url_of: impl Fn(&str) -> String, body: Markup) -> Page {
+    fn render(self, visitor: &Visitor, url_of: impl Fn(&str) -> String, body: Html) -> Page {
         let label = self
             .tabs
             .iter()
@@ -386,12 +386,12 @@ impl TabbedPage<'_> {
 }
 
 /// Renders a note for a visitor whose ACLs may hide some of the `resources` of a list.
-fn acl_note(visitor: &Visitor, resources: &str) -> Markup {
+fn acl_note(visitor: &Visitor, resources: &str) -> Html {
     html! { @if visitor.is_limited_by_acls() { p.faint { "Only " (resources) " that your ACLs allow you to describe are shown." } } }
 }
 
 /// Renders the header of a sortable column.
-fn sortable_header(label: &str, is_number: bool, is_selected: bool, url: &str) -> Markup {
+fn sortable_header(label: &str, is_number: bool, is_selected: bool, url: &str) -> Html {
     let order = if is_number { "descending" } else { "ascending" };
     html! { th.n[is_number] aria-sort=[is_selected.then_some(order)] { a href=(url) { (label) } } }
 }

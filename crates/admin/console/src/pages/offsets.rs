@@ -8,7 +8,7 @@ use axum::extract::{Form, Query};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Redirect};
 use klamm_metadata::TopicImage;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::{FieldList, FormResult, Page, PageResult, Visit, field, group, parse_number, select_field};
@@ -315,7 +315,7 @@ impl OffsetChange {
     }
 }
 
-fn topic_choice(group: &str, topics: &BTreeSet<&str>) -> Markup {
+fn topic_choice(group: &str, topics: &BTreeSet<&str>) -> Html {
     html! {
         h2 { "Select a topic" }
         ul { @for topic in topics.iter().take(ROWS_SHOWN) { li { a href=(url("/group/offsets", &[("id", group), ("topic", topic)])) { (name(topic)) } } } }
@@ -323,7 +323,7 @@ fn topic_choice(group: &str, topics: &BTreeSet<&str>) -> Markup {
     }
 }
 
-fn reset_layout(visitor: &Visitor, group: &Group, body: Markup) -> Page {
+fn reset_layout(visitor: &Visitor, group: &Group, body: Html) -> Page {
     let body = html! {
         @if !group.members.is_empty() {
             p.notice.warn {

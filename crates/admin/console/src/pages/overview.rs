@@ -8,7 +8,7 @@ use axum::extract::State;
 use klamm_metadata::{BrokerRegistration, MetadataImage};
 use klamm_server::{Rates, TRAFFIC_PERIOD};
 use klamm_types::NodeId;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{ConsoleState, Page, Section, acl_note, unhealthy};
 use crate::cluster::Cluster;
@@ -89,7 +89,7 @@ pub(crate) async fn page(State(console): ConsoleState, Extension(visitor): Visit
     Page::new(Section::Cluster, "Cluster", body).live()
 }
 
-fn chart(cluster: &Cluster, traffic: &Traffic) -> Markup {
+fn chart(cluster: &Cluster, traffic: &Traffic) -> Html {
     let series = |name, value: fn(&Rates) -> f32| Series {
         name,
         points: traffic
@@ -111,7 +111,7 @@ fn chart(cluster: &Cluster, traffic: &Traffic) -> Markup {
     html! { (chart) (unreported_brokers_notice(traffic)) }
 }
 
-pub(super) fn unreported_brokers_notice(traffic: &Traffic) -> Markup {
+pub(super) fn unreported_brokers_notice(traffic: &Traffic) -> Html {
     html! {
         @if !traffic.unreported_brokers.is_empty() {
             p.faint {
@@ -128,7 +128,7 @@ fn brokers(
     image: &MetadataImage,
     quorum: Option<&Quorum>,
     problems: &BrokerProblems,
-) -> Markup {
+) -> Html {
     // The leader count and replica count of each broker.
     let mut loads: BTreeMap<NodeId, (usize, usize)> = BTreeMap::new();
     let topics = image.topics.iter().filter(|topic| visitor.sees_topic(&topic.name));
@@ -174,7 +174,7 @@ fn brokers(
     )
 }
 
-pub(super) fn broker_state(broker: &BrokerRegistration, problems: &BrokerProblems) -> Markup {
+pub(super) fn broker_state(broker: &BrokerRegistration, problems: &BrokerProblems) -> Html {
     html! {
         @if broker.is_fenced { span.tag.bad { "fenced" } }
         @else if broker.in_controlled_shutdown { span.tag.warn { "shutting down" } }
@@ -185,7 +185,7 @@ pub(super) fn broker_state(broker: &BrokerRegistration, problems: &BrokerProblem
 }
 
 /// Renders a notice if the broker is impaired. The reasons name log directories, so they need a permission.
-pub(super) fn impairment_notice(visitor: &Visitor, broker: NodeId, problems: &BrokerProblems) -> Markup {
+pub(super) fn impairment_notice(visitor: &Visitor, broker: NodeId, problems: &BrokerProblems) -> Html {
     html! {
         @if let Some(reasons) = problems.impairments.get(&broker) {
             p.notice.warn {
@@ -197,7 +197,7 @@ pub(super) fn impairment_notice(visitor: &Visitor, broker: NodeId, problems: &Br
     }
 }
 
-fn controllers(quorum: &Quorum) -> Markup {
+fn controllers(quorum: &Quorum) -> Html {
     let row = |voter: &Replica| {
         html! {
             tr {
@@ -219,7 +219,7 @@ fn controllers(quorum: &Quorum) -> Markup {
     )
 }
 
-pub(super) fn directories(brokers: &[BrokerDirectories], visitor: &Visitor) -> Markup {
+pub(super) fn directories(brokers: &[BrokerDirectories], visitor: &Visitor) -> Html {
     let rows = html! {
         @for (broker, result) in brokers {
             @match result {
@@ -233,7 +233,7 @@ pub(super) fn directories(brokers: &[BrokerDirectories], visitor: &Visitor) -> M
     table("Disks", head, rows)
 }
 
-fn directory(broker: NodeId, directory: &Directory, visitor: &Visitor) -> Markup {
+fn directory(broker: NodeId, directory: &Directory, visitor: &Visitor) -> Html {
     html! {
         tr {
             td { (broker) }

@@ -3,7 +3,7 @@
 use axum::extract::Query;
 use imbl::OrdMap;
 use klamm_metadata::{CLIENT_ID, ClientQuotaEntity, IP, USER};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::quota_forms::edit_url;
@@ -56,7 +56,7 @@ pub(crate) async fn page(Visit(console, visitor): Visit, Query(params): Query<Pa
     Ok(Page::new(Section::Quotas, "Quotas", body).live())
 }
 
-fn row(entity: &ClientQuotaEntity, values: &OrdMap<String, f64>, may_edit: bool) -> Markup {
+fn row(entity: &ClientQuotaEntity, values: &OrdMap<String, f64>, may_edit: bool) -> Html {
     let part = |kind| {
         entity
             .name_of_type(kind)

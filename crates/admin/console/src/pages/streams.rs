@@ -3,13 +3,13 @@
 use klamm_protocol::messages::streams_group_describe_response::{
     Assignment, Member, Subtopology, TaskIds, TaskOffset, TopicInfo, TopologyDescription, TopologyDescriptionNode,
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::cluster::groups::Group;
 use crate::render::{Paging, count, endpoint_host, first_few, name, plural, table, topic_link};
 
 /// Renders the tasks of one page of members, and one page of subtopologies.
-pub(super) fn sections(group: &Group, members_page: &str, topology_page: &str) -> Markup {
+pub(super) fn sections(group: &Group, members_page: &str, topology_page: &str) -> Html {
     let members = Paging::new(members_page, group.members.len()).rows(&group.members);
     let topology_epoch = group.details.topology.as_ref().map(|topology| topology.epoch);
     let head = html! { th { "Client" } th { "Process" } th { "Active" } th { "Standby" } th { "Warm-up" } };
@@ -26,7 +26,7 @@ pub(super) fn sections(group: &Group, members_page: &str, topology_page: &str) -
     }
 }
 
-fn task_row(member: &Member, topology_epoch: Option<i32>) -> Markup {
+fn task_row(member: &Member, topology_epoch: Option<i32>) -> Html {
     let cell = |select: fn(&Assignment) -> &[TaskIds]| {
         let current = task_ids(select(&member.assignment));
         let target = task_ids(select(&member.target_assignment));
@@ -71,7 +71,7 @@ fn task_ids(tasks: &[TaskIds]) -> Vec<(&str, i32)> {
     ids
 }
 
-fn task_with_lag(member: &Member, (subtopology, partition): (&str, i32)) -> Markup {
+fn task_with_lag(member: &Member, (subtopology, partition): (&str, i32)) -> Html {
     let offset_in = |offsets: &[TaskOffset]| {
         let task = offsets
             .iter()
@@ -82,7 +82,7 @@ fn task_with_lag(member: &Member, (subtopology, partition): (&str, i32)) -> Mark
     html! { (name(subtopology)) "_" (partition) @if let Some((end, offset)) = lag { span.faint { " (lag " (count((end - offset).max(0))) ")" } } }
 }
 
-fn topology(group: &Group, page: &str) -> Markup {
+fn topology(group: &Group, page: &str) -> Html {
     let subtopologies = group.details.subtopologies();
     let paging = Paging::new(page, subtopologies.len());
     let head = html! {
@@ -99,7 +99,7 @@ fn topology(group: &Group, page: &str) -> Markup {
     }
 }
 
-fn subtopology_row(subtopology: &Subtopology) -> Markup {
+fn subtopology_row(subtopology: &Subtopology) -> Html {
     let topics = |topics: &[String]| first_few(topics, ITEMS_SHOWN, |topic| topic_link(topic));
     let internal_topics = |topics: &[TopicInfo]| {
         first_few(
@@ -119,7 +119,7 @@ fn subtopology_row(subtopology: &Subtopology) -> Markup {
     }
 }
 
-fn processors(description: &TopologyDescription) -> Markup {
+fn processors(description: &TopologyDescription) -> Html {
     let subtopologies = description.subtopologies.iter();
     let nodes = subtopologies.flat_map(|subtopology| {
         subtopology
@@ -140,7 +140,7 @@ fn processors(description: &TopologyDescription) -> Markup {
     }
 }
 
-fn processor_row(subtopology: &str, node: &TopologyDescriptionNode) -> Markup {
+fn processor_row(subtopology: &str, node: &TopologyDescriptionNode) -> Html {
     let names = |names: &[String]| first_few(names, ITEMS_SHOWN, |one| html! { (name(one)) });
     html! {
         tr {

@@ -7,7 +7,7 @@ use axum::response::{IntoResponse, Redirect};
 use klamm_registry_client::{ErrorKind, RegisteredSchema};
 use klamm_schema::{Guid, SchemaId, SchemaType};
 use klamm_server::topic_of_subject;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::{FormResult, Page, PageResult, Section, Visit, confirmation, field, parse_number, subject_forms};
@@ -207,7 +207,7 @@ pub(super) async fn load_version(
 }
 
 /// Renders a schema's text, references and metadata. A reference is a link if `is_readable` accepts its subject.
-fn content(schema: &RegisteredSchema, is_readable: impl Fn(&str) -> bool) -> Markup {
+fn content(schema: &RegisteredSchema, is_readable: impl Fn(&str) -> bool) -> Html {
     let references = schema.qualified_references();
     let rows = html! {
         @for reference in &references {
@@ -233,7 +233,7 @@ fn content(schema: &RegisteredSchema, is_readable: impl Fn(&str) -> bool) -> Mar
 }
 
 /// Renders the ascending `versions` with the newest first.
-fn version_list(params: &Params, versions: &[i32], shown: i32) -> Markup {
+fn version_list(params: &Params, versions: &[i32], shown: i32) -> Html {
     let subject = params.name.as_str();
     let paging = Paging::new(&params.page, versions.len());
     let rows = html! {

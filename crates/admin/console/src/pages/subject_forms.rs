@@ -4,7 +4,7 @@ use axum::Extension;
 use axum::extract::{Form, Query};
 use axum::response::IntoResponse;
 use klamm_registry_client::RegisteredSchema;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::subject::{load_version, subject_url};
@@ -36,7 +36,7 @@ pub(crate) struct Fields {
 type PeerExtension = Extension<Peer>;
 
 /// Renders the links to the forms that the visitor may submit.
-pub(super) fn links(cluster: &Cluster, visitor: &Visitor, subject: &str, version: i32) -> Markup {
+pub(super) fn links(cluster: &Cluster, visitor: &Visitor, subject: &str, version: i32) -> Html {
     let forms = [
         (SubjectChange::Register, "/subject/register", "New version"),
         (SubjectChange::Configure, "/subject/compatibility", "Set compatibility"),

@@ -6,7 +6,7 @@ use klamm_metadata::TopicImage;
 use klamm_registry_client::RecordPart;
 use klamm_server::Tiering;
 use klamm_types::PartitionId;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::{Page, PageResult, Section, Tab, TabbedPage, Visit, confirmation, groups, mirrors, topics, unhealthy};
@@ -86,7 +86,7 @@ pub(crate) async fn page(
 }
 
 /// Wraps `body` in the topic's heading and tabs. `tab` is the suffix of the page's path.
-pub(super) fn topic_layout(cluster: &Cluster, visitor: &Visitor, topic: &TopicImage, tab: &str, body: Markup) -> Page {
+pub(super) fn topic_layout(cluster: &Cluster, visitor: &Visitor, topic: &TopicImage, tab: &str, body: Html) -> Page {
     let name = topic.name.as_str();
     let tabs = [
         Tab::new("", "Overview", Permission::DescribeTopic(name)),
@@ -115,7 +115,7 @@ fn upload_lag(tiering: Tiering) -> String {
     }
 }
 
-fn consumer_groups(lags: &Lags, topic: &str, page: &str) -> Markup {
+fn consumer_groups(lags: &Lags, topic: &str, page: &str) -> Html {
     let mut consumer_groups: Vec<_> = lags.groups_of(topic).iter().collect();
     consumer_groups.sort_by_key(|(group, _)| group);
     let paging = Paging::new(page, consumer_groups.len());
@@ -142,7 +142,7 @@ fn partitions(
     shown: &[i32],
     bounds: &ByPartition<OffsetRange>,
     disks: Option<&Disks>,
-) -> Markup {
+) -> Html {
     let published = cluster.published();
     let image = &published.image;
     let unhealthy = health::unhealthy_partitions(image, topic, cluster.config().get(keys::MIN_INSYNC_REPLICAS));

@@ -8,7 +8,7 @@ use axum::extract::{Form, Path};
 use klamm_client::new_topic;
 use klamm_metadata::TopicImage;
 use klamm_protocol::messages::create_topics_request::CreatableTopic;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::{
@@ -275,7 +275,7 @@ impl DeleteForm {
     }
 }
 
-fn confirmation_form(topic: &TopicImage, button: &str) -> Markup {
+fn confirmation_form(topic: &TopicImage, button: &str) -> Html {
     html! {
         form.column method="post" {
             input type="hidden" name="id" value=(topic.id);
@@ -291,7 +291,7 @@ async fn formatted_size(console: &Console, visitor: &Visitor, topic: &TopicImage
 }
 
 /// Renders a warning that names the groups with offsets in the topic.
-async fn readers_warning(console: &Console, visitor: &Visitor, topic: &TopicImage) -> Markup {
+async fn readers_warning(console: &Console, visitor: &Visitor, topic: &TopicImage) -> Html {
     let lags = console.lags(visitor).await;
     let readers = lags.as_ref().map_or(&[][..], |lags| lags.groups_of(&topic.name));
     html! {

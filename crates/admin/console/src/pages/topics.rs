@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use axum::extract::Query;
 use klamm_config::{TopicConfig, keys};
 use klamm_metadata::{MetadataImage, TopicImage};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::{Page, Section, Visit, acl_note, confirmation, field, groups, overview, sortable_header, unhealthy};
@@ -94,7 +94,7 @@ pub(crate) async fn page(Visit(console, visitor): Visit, Query(params): Query<Pa
     Page::new(Section::Topics, "Topics", body).live()
 }
 
-fn head(params: &Params) -> Markup {
+fn head(params: &Params) -> Html {
     let header = |label, key: &str| {
         sortable_header(
             label,
@@ -109,7 +109,7 @@ fn head(params: &Params) -> Markup {
     }
 }
 
-fn tags(cluster: &Cluster, image: &MetadataImage, visitor: &Visitor, topic: &TopicImage) -> Markup {
+fn tags(cluster: &Cluster, image: &MetadataImage, visitor: &Visitor, topic: &TopicImage) -> Html {
     let min_isr = cluster.config().get(keys::MIN_INSYNC_REPLICAS);
     html! {
         @if cluster.is_internal(&topic.name) { " " span.tag { "internal" } }
@@ -119,7 +119,7 @@ fn tags(cluster: &Cluster, image: &MetadataImage, visitor: &Visitor, topic: &Top
 }
 
 /// Renders a topic's record count, which is only an upper limit if the topic is compacted.
-pub(super) fn record_count(cluster: &Cluster, visitor: &Visitor, topic: &str, records: Option<i64>) -> Markup {
+pub(super) fn record_count(cluster: &Cluster, visitor: &Visitor, topic: &str, records: Option<i64>) -> Html {
     let is_compacted =
         visitor.may(Permission::DescribeTopicConfigs(topic)) && cluster.topic_config(topic).is_compacted();
     or_dash(records.map(|records| html! { @if is_compacted && records > 0 { "≤ " } (count(records)) }))
@@ -133,7 +133,7 @@ pub(super) fn replication_factor(topic: &TopicImage) -> usize {
 }
 
 /// Renders a topic's retention if the visitor may read the topic's configuration.
-pub(super) fn visible_retention(cluster: &Cluster, visitor: &Visitor, topic: &str) -> Markup {
+pub(super) fn visible_retention(cluster: &Cluster, visitor: &Visitor, topic: &str) -> Html {
     or_dash(
         visitor
             .may(Permission::DescribeTopicConfigs(topic))

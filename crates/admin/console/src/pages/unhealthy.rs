@@ -6,7 +6,7 @@ use klamm_config::keys;
 use klamm_lifecycle::ElectionPreview;
 use klamm_metadata::{LogRanking, MetadataImage};
 use klamm_types::TopicPartition;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::{Page, Section, Visit, acl_note};
@@ -81,7 +81,7 @@ pub(super) fn find<'a>(cluster: &Cluster, image: &'a MetadataImage, visitor: &Vi
 }
 
 /// Renders the verdict for an image without unhealthy partitions. It covers only the topics that the visitor may see.
-pub(super) fn verdict(visitor: &Visitor, is_metadata_current: bool) -> Markup {
+pub(super) fn verdict(visitor: &Visitor, is_metadata_current: bool) -> Html {
     html! {
         @if !is_metadata_current {
             p.notice.warn { "The health of the partitions is unknown until this broker confirms that its metadata is current." }
@@ -94,7 +94,7 @@ pub(super) fn verdict(visitor: &Visitor, is_metadata_current: bool) -> Markup {
 }
 
 /// Renders the effects of the unhealthy partitions and their most severe causes.
-pub(super) fn summary(image: &MetadataImage, unhealthy: &[UnhealthyPartition<'_>]) -> Markup {
+pub(super) fn summary(image: &MetadataImage, unhealthy: &[UnhealthyPartition<'_>]) -> Html {
     let count_of = |problem| unhealthy.iter().filter(|entry| entry.problem == problem).count();
     let effects = [
         (
@@ -125,7 +125,7 @@ pub(super) fn summary(image: &MetadataImage, unhealthy: &[UnhealthyPartition<'_>
     }
 }
 
-fn causes_table(causes: &[(Cause, AffectedPartitions<'_>)]) -> Markup {
+fn causes_table(causes: &[(Cause, AffectedPartitions<'_>)]) -> Html {
     let head = html! {
         th { "Cause" } th.n { "No leader" } th.n { "Under min ISR" } th.n { "Under-replicated" } th { "Topics" }
     };
@@ -141,7 +141,7 @@ fn causes_table(causes: &[(Cause, AffectedPartitions<'_>)]) -> Markup {
     table("Causes", head, rows)
 }
 
-fn partition_row(image: &MetadataImage, entry: &UnhealthyPartition<'_>) -> Markup {
+fn partition_row(image: &MetadataImage, entry: &UnhealthyPartition<'_>) -> Html {
     html! {
         tr {
             td.name { (topic_link(&entry.topic.name)) }
@@ -167,7 +167,7 @@ fn leaderless(unhealthy: &[UnhealthyPartition<'_>]) -> Vec<ElectionPreview> {
     previews.collect()
 }
 
-fn candidates(previews: &[ElectionPreview]) -> Markup {
+fn candidates(previews: &[ElectionPreview]) -> Html {
     let rows = html! {
         @for preview in previews {
             tr {
@@ -191,7 +191,7 @@ fn severity(problem: PartitionProblem) -> &'static str {
     }
 }
 
-pub(super) fn state(problem: PartitionProblem) -> Markup {
+pub(super) fn state(problem: PartitionProblem) -> Html {
     let word = match problem {
         PartitionProblem::Offline => "no leader",
         PartitionProblem::UnderMinIsr => "under min ISR",

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use axum::extract::{Form, Query};
 use klamm_sasl::{ITERATIONS_MIN, ScramMechanism};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::{FormResult, Page, PageResult, Section, Visit, confirmation, field, finish_form, form_page, select_field};
@@ -211,7 +211,7 @@ fn password_form(user: &str, failure: Option<&Failure>) -> Page {
     form_page(Section::Users, &format!("Password of {user}"), failure, form)
 }
 
-fn password_fields() -> Markup {
+fn password_fields() -> Html {
     html! {
         div.fields {
             @for (label, key) in [("New password", "password"), ("Repeat the password", "repeated")] {

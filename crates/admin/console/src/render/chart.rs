@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use maud::{Markup, Render, html};
+use maud::{Html, Output, ToHtml, html};
 
 use super::duration;
 
@@ -32,8 +32,8 @@ struct Scale {
     top: f64,
 }
 
-impl Render for Chart<'_> {
-    fn render(&self) -> Markup {
+impl ToHtml for Chart<'_> {
+    fn append_html_to(&self, output: &mut Output) {
         let points = || self.series.iter().flat_map(|series| &series.points);
         let covered_ms = self.now - points().map(|(at, _)| *at).min().unwrap_or(self.now);
         let span_ms = SPANS_MS
@@ -48,7 +48,7 @@ impl Render for Chart<'_> {
         };
         let last = |series: &Series| (self.show)(series.points.last().map_or(0.0, |(_, value)| *value));
         let span = duration(span_ms as f64 / 1000.0);
-        html! {
+        output.push(html! {
             figure.chart {
                 figcaption {
                     @for (index, series) in self.series.iter().enumerate() {
@@ -68,12 +68,12 @@ impl Render for Chart<'_> {
                 }
                 p.axis { span { (span) " ago" } span { "now" } }
             }
-        }
+        });
     }
 }
 
 /// Renders a sparkline: a small line chart without labels, to be shown next to text that gives the same information.
-pub(crate) fn sparkline(points: &[(i64, f64)]) -> Markup {
+pub(crate) fn sparkline(points: &[(i64, f64)]) -> Html {
     let (Some(first), Some(last)) = (points.first(), points.last()) else {
         return html! {};
     };

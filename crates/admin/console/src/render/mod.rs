@@ -1,6 +1,6 @@
 //! Rendering shared by all pages: numbers, times, names, links, pagination, charts, message payloads and schemas.
 //!
-//! All output goes through [`maud::Markup`], which escapes its input, so client-supplied text never becomes HTML.
+//! All output goes through [`maud::Html`], which escapes its input, so client-supplied text never becomes HTML.
 
 mod chart;
 mod line_diff;
@@ -11,7 +11,7 @@ mod units;
 
 use klamm_schema::is_bidi_control;
 use klamm_types::NodeId;
-use maud::{Markup, Render, html};
+use maud::{Html, Output, ToHtml, html};
 
 use crate::cluster::lags::Lag;
 use crate::survey::SurveyResult;
@@ -25,8 +25,8 @@ pub(crate) use units::{bytes, count, duration, parse_time, plural, rate, time};
 /// Client-supplied text, truncated to a number of characters. Control and bidirectional control characters are escaped.
 pub(crate) struct Name<'a>(pub(crate) &'a str, pub(crate) usize);
 
-impl Render for Name<'_> {
-    fn render(&self) -> Markup {
+impl ToHtml for Name<'_> {
+    fn append_html_to(&self, output: &mut Output) {
         let mut shown = String::new();
         let mut characters = self.0.chars();
         for character in characters.by_ref().take(self.1) {
@@ -37,7 +37,7 @@ impl Render for Name<'_> {
             }
         }
         shown.extend(characters.next().map(|_| '…'));
-        html! { @if shown.trim().is_empty() { "“" (shown) "”" } @else { (shown) } }
+        output.push(html! { @if shown.trim().is_empty() { "“" (shown) "”" } @else { (shown) } });
     }
 }
 
@@ -47,7 +47,7 @@ pub(crate) fn name(text: &str) -> Name<'_> {
 }
 
 /// Renders the host of a `host:port` pair, with brackets around an IPv6 address.
-pub(crate) fn endpoint_host(host: &str) -> Markup {
+pub(crate) fn endpoint_host(host: &str) -> Html {
     html! { @if host.contains(':') { "[" (name(host)) "]" } @else { (name(host)) } }
 }
 
@@ -71,16 +71,16 @@ pub(crate) fn topic_url(topic: &str, page: &str) -> String {
     )
 }
 
-pub(crate) fn topic_link(topic: &str) -> Markup {
+pub(crate) fn topic_link(topic: &str) -> Html {
     html! { a href=(topic_url(topic, "")) { (name(topic)) } }
 }
 
-pub(crate) fn broker_link(broker: NodeId) -> Markup {
+pub(crate) fn broker_link(broker: NodeId) -> Html {
     html! { a href={ "/brokers/" (broker) } { "Broker " (broker) } }
 }
 
 /// Renders the first `count_max` items, separated by commas, and the number of the remaining items.
-pub(crate) fn first_few<T>(items: &[T], count_max: usize, render: impl Fn(&T) -> Markup) -> Markup {
+pub(crate) fn first_few<T>(items: &[T], count_max: usize, render: impl Fn(&T) -> Html) -> Html {
     html! {
         @for (index, item) in items.iter().take(count_max).enumerate() { @if index > 0 { ", " } (render(item)) }
         @if items.is_empty() { span.faint { "none" } }
@@ -88,12 +88,12 @@ pub(crate) fn first_few<T>(items: &[T], count_max: usize, render: impl Fn(&T) ->
     }
 }
 
-pub(crate) fn group_link(group: &str) -> Markup {
+pub(crate) fn group_link(group: &str) -> Html {
     html! { a href=(url("/group", &[("id", group)])) { (name(group)) } }
 }
 
 /// Renders a table. A table that is wider than the screen can be scrolled horizontally, including with the keyboard.
-pub(crate) fn table(label: &str, head: Markup, rows: Markup) -> Markup {
+pub(crate) fn table(label: &str, head: Html, rows: Html) -> Html {
     html! {
         div.scrolls role="group" aria-label=(label) tabindex="0" {
             table { thead { tr { (head) } } tbody { (rows) } }
@@ -102,12 +102,12 @@ pub(crate) fn table(label: &str, head: Markup, rows: Markup) -> Markup {
 }
 
 /// Renders one statistic for a `dl.figures` in a page header.
-pub(crate) fn figure(label: &str, value: impl Render) -> Markup {
+pub(crate) fn figure(label: &str, value: impl ToHtml) -> Html {
     html! { div { dt { (label) } dd { (value) } } }
 }
 
 /// Renders the value, or a dash if it is unknown.
-pub(crate) fn or_dash(value: Option<impl Render>) -> Markup {
+pub(crate) fn or_dash(value: Option<impl ToHtml>) -> Html {
     html! { @if let Some(value) = value { (value) } @else { span.faint { "–" } } }
 }
 
@@ -120,7 +120,7 @@ pub(crate) fn list<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
         .join(", ")
 }
 
-pub(crate) fn lag_records(lag: Option<Lag>) -> Markup {
+pub(crate) fn lag_records(lag: Option<Lag>) -> Html {
     or_dash(
         lag.filter(|lag| !lag.is_partial || lag.records > 0)
             .map(|lag| html! { @if lag.is_partial { "≥ " } (count(lag.records)) }),
@@ -128,7 +128,7 @@ pub(crate) fn lag_records(lag: Option<Lag>) -> Markup {
 }
 
 /// Renders a time lag, highlighted if it is a minute or more.
-pub(crate) fn lag_time(lag: Option<Lag>) -> Markup {
+pub(crate) fn lag_time(lag: Option<Lag>) -> Html {
     or_dash(
         lag.filter(|lag| !lag.is_partial || lag.records > 0)
             .map(|lag| html! { span.late[lag.seconds >= 60.0] { (duration(lag.seconds)) } }),
@@ -136,7 +136,7 @@ pub(crate) fn lag_time(lag: Option<Lag>) -> Markup {
 }
 
 /// Renders a notice if a background survey has not produced a result yet, or if its latest result is stale.
-pub(crate) fn freshness<T>(label: &str, result: Option<&SurveyResult<T>>) -> Markup {
+pub(crate) fn freshness<T>(label: &str, result: Option<&SurveyResult<T>>) -> Html {
     html! {
         @match result {
             None => p.faint { (label) ": still loading. Reload the page in a moment." },
@@ -154,7 +154,7 @@ mod tests {
 
     #[test]
     fn client_supplied_text_is_escaped() {
-        let check = |text: &str, expected: &str| assert_eq!(Name(text, 12).render().into_string(), expected);
+        let check = |text: &str, expected: &str| assert_eq!(Name(text, 12).to_html().into_string(), expected);
         check("<b a=\"1\">&", "&lt;b a=&quot;1&quot;&gt;&amp;");
         check("a\0\nb\u{202e}", r"a\u{0}\nb\u{202e}");
         check("größer als zwölf", "größer als z…");

@@ -1,6 +1,6 @@
 //! Pagination, which keeps the page size independent of the cluster size.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{count, url};
 
@@ -36,7 +36,7 @@ impl Paging {
 
     /// Renders links to the previous and next pages. The links keep the parameters in `query`, and pass the page number in
     /// the parameter `key`.
-    pub(crate) fn links(self, path: &str, query: &[(&str, &str)], key: &str) -> Markup {
+    pub(crate) fn links(self, path: &str, query: &[(&str, &str)], key: &str) -> Html {
         let to = |number: usize| url(path, &[query, &[(key, &number.to_string())]].concat());
         let last = (self.number * ROWS).min(self.total);
         html! {

@@ -6,7 +6,7 @@
 
 use klamm_record_text::{SchemaLink, unescape_json};
 use klamm_schema::SchemaId;
-use maud::{Markup, Render, html};
+use maud::{Html, Output, ToHtml, html};
 use serde::de::IgnoredAny;
 
 use super::{Name, bytes, is_bidi_control, url};
@@ -48,12 +48,12 @@ impl PayloadStyle {
     }
 }
 
-impl Render for PayloadView<'_> {
-    fn render(&self) -> Markup {
+impl ToHtml for PayloadView<'_> {
+    fn append_html_to(&self, output: &mut Output) {
         let Self(Some(payload), style) = *self else {
-            return html! { span.faint { "null" } };
+            return output.push(html! { span.faint { "null" } });
         };
-        match payload.decoding.as_deref() {
+        output.push(match payload.decoding.as_deref() {
             Some(Decoding::Done {
                 format,
                 origin,
@@ -84,7 +84,7 @@ impl Render for PayloadView<'_> {
             }
             Some(Decoding::Failed(_)) => html! { (render_bytes(payload, style)) " " span.tag.warn { "not decoded" } },
             Some(Decoding::Pending(_)) | None => render_bytes(payload, style),
-        }
+        });
     }
 }
 
@@ -97,7 +97,7 @@ fn schema_url(schema: &SchemaLink) -> String {
 }
 
 /// Renders a payload as it is stored, with its kind and size.
-fn render_bytes(payload: &Payload, style: PayloadStyle) -> Markup {
+fn render_bytes(payload: &Payload, style: PayloadStyle) -> Html {
     let (kind, body, shown_bytes) = render_content(payload, style);
     let is_truncated = shown_bytes < payload.len;
     let size = bytes(payload.len as f64);
@@ -114,7 +114,7 @@ fn render_bytes(payload: &Payload, style: PayloadStyle) -> Markup {
 }
 
 /// Returns the kind of a payload's content, its markup, and the number of bytes that the markup shows.
-fn render_content(payload: &Payload, style: PayloadStyle) -> (&'static str, Markup, usize) {
+fn render_content(payload: &Payload, style: PayloadStyle) -> (&'static str, Html, usize) {
     let content = content_of(payload);
     let shown_bytes = match content {
         Content::Binary => payload.bytes.len().min(style.hex_bytes_max()),
@@ -166,7 +166,7 @@ fn content_of(payload: &Payload) -> Content<'_> {
 }
 
 /// Renders JSON with colors. In a block, it is indented by up to `depth_max` levels.
-pub(super) fn highlight_json(text: &str, style: PayloadStyle, depth_max: usize) -> Markup {
+pub(super) fn highlight_json(text: &str, style: PayloadStyle, depth_max: usize) -> Html {
     let mut tokens = spaced_tokens(text, style, depth_max).peekable();
     html! {
         @while let Some((gap, token)) = tokens.next() {
@@ -276,7 +276,7 @@ mod tests {
     /// Checks the content of the `code` element rendered from the first `shown_bytes` bytes.
     fn check(bytes: &[u8], shown_bytes: usize, style: PayloadStyle, expected: &str) {
         let shown = PayloadView(Some(&Payload::new(bytes, shown_bytes)), style)
-            .render()
+            .to_html()
             .into_string();
         let code = shown
             .split_once("<code")
@@ -323,7 +323,7 @@ mod tests {
         let deep = Payload::new(&[b'['; 1 << 20], 64 << 10);
         assert!(
             PayloadView(Some(&deep), PayloadStyle::Block)
-                .render()
+                .to_html()
                 .into_string()
                 .len()
                 < 2 << 20

@@ -1,14 +1,14 @@
 //! Renders the text of a schema, and the difference between two schemas. Registries store JSON on one line, so it is
 //! indented first.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::de::IgnoredAny;
 
 use super::line_diff::{self, Edit};
 use super::payload::{PayloadStyle, highlight_json, spaced_tokens};
 use super::{count, is_bidi_control, plural};
 
-pub(crate) fn schema_text(text: &str) -> Markup {
+pub(crate) fn schema_text(text: &str) -> Html {
     let readable = readable_text(text);
     let end = readable
         .match_indices('\n')
@@ -22,7 +22,7 @@ pub(crate) fn schema_text(text: &str) -> Markup {
 }
 
 /// Renders the changed lines with the lines around them.
-pub(crate) fn schema_difference(old: &str, new: &str) -> Markup {
+pub(crate) fn schema_difference(old: &str, new: &str) -> Html {
     let old = readable_text(old);
     let new = readable_text(new);
     let lines = line_diff::compare(&old.lines().collect::<Vec<_>>(), &new.lines().collect::<Vec<_>>());
@@ -106,7 +106,8 @@ mod tests {
                 schema_difference("", text),
                 schema_difference(text, ""),
             ] {
-                assert!(markup.0.contains(r"&lt;/pre&gt;&lt;a&gt;\u202e"), "{}", markup.0);
+                let markup = markup.into_string();
+                assert!(markup.contains(r"&lt;/pre&gt;&lt;a&gt;\u202e"), "{markup}");
             }
         }
     }
@@ -114,8 +115,12 @@ mod tests {
     #[test]
     fn a_long_schema_is_truncated_but_compared_completely() {
         let old = "line\n".repeat(LINES_MAX + 1);
-        assert!(schema_text(&old).0.contains("The first 10,000 lines are shown."));
-        let difference = schema_difference(&old, &format!("{old}last")).0;
+        assert!(
+            schema_text(&old)
+                .into_string()
+                .contains("The first 10,000 lines are shown.")
+        );
+        let difference = schema_difference(&old, &format!("{old}last")).into_string();
         assert!(difference.contains("1 line added, 0 removed.") && difference.contains("+ last"));
         assert_eq!(difference.matches("line\n").count(), CONTEXT_LINES);
     }

@@ -62,7 +62,7 @@ pub(crate) fn duration(seconds: f64) -> String {
 pub(crate) fn time(ms: i64) -> String {
     match Timestamp::from_millisecond(ms) {
         Ok(time) if ms >= 0 => time
-            .to_zoned(time_zone::current())
+            .to_zoned_datetime(time_zone::current())
             .strftime("%Y-%m-%d %H:%M:%S%.3f")
             .to_string(),
         _ => ms.to_string(),

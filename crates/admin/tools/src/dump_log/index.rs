@@ -83,7 +83,7 @@ pub(super) fn dump_times(
         return Ok(terminal.line(format!("{} passed sanity check.", path.display()))?);
     }
     let mut previous_timestamp = -1;
-    for (i, entry) in bytes.chunks_exact(TIME_ENTRY_BYTES).enumerate() {
+    for (i, entry) in bytes.as_chunks::<TIME_ENTRY_BYTES>().0.iter().enumerate() {
         let mut d = Decoder::new(entry);
         let timestamp = d.i64().map_err(corruption_error)?;
         let offset = base + i64::from(d.i32().map_err(corruption_error)?);
@@ -143,7 +143,7 @@ fn find_batch(path: &Path, from: u64, offset: i64, terminal: &Terminal<'_>) -> R
 }
 
 pub(super) fn dump_aborted(path: &Path, terminal: &mut Terminal<'_>) -> Outcome {
-    for entry in read(path, terminal)?.chunks_exact(ABORTED_ENTRY_BYTES) {
+    for entry in read(path, terminal)?.as_chunks::<ABORTED_ENTRY_BYTES>().0 {
         let mut d = Decoder::new(entry);
         let version = d.i16().map_err(corruption_error)?;
         let [producer, first, last, stable] = [d.i64(), d.i64(), d.i64(), d.i64()];
@@ -220,7 +220,8 @@ fn format_producer(d: &mut Decoder<'_>) -> Result<String, DecodeError> {
 /// Returns the offset and position of each entry, stopping at the preallocated space.
 fn offset_entries(path: &Path, base: i64, terminal: &Terminal<'_>) -> Result<Vec<(i64, u64)>, Failure> {
     let mut entries = Vec::new();
-    for (i, entry) in read(path, terminal)?.chunks_exact(OFFSET_ENTRY_BYTES).enumerate() {
+    let bytes = read(path, terminal)?;
+    for (i, entry) in bytes.as_chunks::<OFFSET_ENTRY_BYTES>().0.iter().enumerate() {
         let mut d = Decoder::new(entry);
         let relative = d.i32().map_err(corruption_error)?;
         let position = d.i32().map_err(corruption_error)?;

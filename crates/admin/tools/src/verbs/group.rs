@@ -176,7 +176,7 @@ async fn fetch_members(admin: &Admin, group: &ListedGroup) -> Result<Vec<Member>
     } else {
         for member in admin.describe_group(name).await?.members {
             // Other protocols, such as Kafka Connect's, have their own format of assignments.
-            let assignment = Some(member.assignment).filter(|_| group.protocol_type == "consumer");
+            let assignment = (group.protocol_type == "consumer").then_some(member.assignment);
             add(member.id, member.client_id, member.host, assignment.unwrap_or_default());
         }
     }

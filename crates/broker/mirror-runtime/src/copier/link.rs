@@ -3,7 +3,6 @@
 //! All connections are opened before the first request and are never replaced. Every response therefore comes from the broker
 //! process that the partition was validated against, even if that broker restarts and loses records without a new epoch.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -128,7 +127,7 @@ impl Connections {
     }
 
     /// Keeps the broker from closing an idle connection, after which all partitions would have to validate again.
-    async fn keep_alive(&self) -> Result<Infallible, ClientError> {
+    async fn keep_alive(&self) -> Result<!, ClientError> {
         loop {
             time::sleep(KEEP_ALIVE_INTERVAL).await;
             for connection in &self.all {

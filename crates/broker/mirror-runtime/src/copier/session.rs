@@ -4,7 +4,6 @@
 //! only updates its offset. No step visits the other partitions.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
@@ -105,7 +104,7 @@ impl Session {
         io: &Io,
         max_bytes: impl Fn() -> i32,
         send: impl Fn(FetchRequest) -> F,
-    ) -> Result<Infallible, ClientError>
+    ) -> Result<!, ClientError>
     where
         F: Future<Output = Result<FetchResponse, ClientError>>,
     {

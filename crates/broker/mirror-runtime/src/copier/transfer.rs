@@ -3,7 +3,6 @@
 //! While the partition lags, its next fetch is in flight during each append. An offset is skipped only if the source has
 //! returned a later batch for it, it precedes the start of the copy, or the source has deleted it and a gap is stored.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -48,7 +47,7 @@ impl<'a> Transfer<'a> {
         }
     }
 
-    pub(super) async fn run(mut self) -> Result<Infallible> {
+    pub(super) async fn run(mut self) -> Result<!> {
         if self.copy.end < self.position.source_end {
             self.copy.led.leader.check_writable()?;
         }
@@ -70,7 +69,7 @@ impl<'a> Transfer<'a> {
         let fetched = tokio::select! {
             biased;
             fetched = self.source.wait_for_change(self.position.source_start, self.position.next) => fetched,
-            never = self.store_idle_progress(retention_ms) => match never {},
+            never = self.store_idle_progress(retention_ms) => never,
         };
         let mut status = status.lock();
         status.lag = status.current_lag();
@@ -79,9 +78,9 @@ impl<'a> Transfer<'a> {
     }
 
     /// Stores the progress of an idle compacted partition, so that a later leader does not count the idle time as lag.
-    async fn store_idle_progress(&self, tombstone_retention_ms: Option<i64>) -> Infallible {
+    async fn store_idle_progress(&self, tombstone_retention_ms: Option<i64>) -> ! {
         let Some(retention_ms) = tombstone_retention_ms else {
-            return std::future::pending().await;
+            std::future::pending().await
         };
         let interval = Duration::from_millis(retention_ms.unsigned_abs() / 4);
         loop {

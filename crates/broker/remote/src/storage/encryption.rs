@@ -5,7 +5,6 @@
 //! hash and in MGF1.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::path::Path;
 
 use base64::Engine;
@@ -201,17 +200,17 @@ fn number(value: UintRef<'_>, modulus: UintRef<'_>) -> Option<BoxedUint> {
 struct RandomSource<'a>(&'a dyn Random);
 
 impl TryRng for RandomSource<'_> {
-    type Error = Infallible;
+    type Error = !;
 
-    fn try_next_u32(&mut self) -> std::result::Result<u32, Infallible> {
+    fn try_next_u32(&mut self) -> std::result::Result<u32, !> {
         Ok(self.0.next_u64() as u32)
     }
 
-    fn try_next_u64(&mut self) -> std::result::Result<u64, Infallible> {
+    fn try_next_u64(&mut self) -> std::result::Result<u64, !> {
         Ok(self.0.next_u64())
     }
 
-    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> std::result::Result<(), Infallible> {
+    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> std::result::Result<(), !> {
         self.0.fill(bytes);
         Ok(())
     }

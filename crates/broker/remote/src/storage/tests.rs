@@ -257,8 +257,8 @@ fn a_corrupt_offset_index_does_not_change_what_is_read() {
             let index = &mut upload.indexes.offsets;
             match variant {
                 0 => index.truncate(13),
-                1 => index.chunks_exact_mut(8).for_each(|entry| entry[7] ^= 1),
-                2 => index.chunks_exact_mut(8).for_each(|entry| entry[3] /= 2),
+                1 => index.iter_mut().skip(7).step_by(8).for_each(|byte| *byte ^= 1),
+                2 => index.iter_mut().skip(3).step_by(8).for_each(|byte| *byte /= 2),
                 _ => index.reverse(),
             }
             upload.write(&storage).await;

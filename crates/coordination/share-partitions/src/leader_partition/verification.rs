@@ -1,7 +1,5 @@
 //! The requests with which a share partition verifies its cached state; [`StateCheck`] decides when they are sent.
 
-use std::convert::Infallible;
-
 use klamm_coordinator_runtime::{SharePersister, ShareStateError};
 use klamm_io::{Clock, Monotonic};
 use klamm_share::{ShareCall, ShareResponse, StateWrite};
@@ -24,7 +22,7 @@ impl LeaderPartition {
         let verified = tokio::select! {
             biased;
             verified = self.verify(clock, persister) => verified,
-            never = self.keep_expiring_locks(clock) => match never {},
+            never = self.keep_expiring_locks(clock) => never,
         };
         // If the coordinator does not respond, assume that the cached state is current, so that members keep their records.
         let is_current = verified.unwrap_or(true);
@@ -69,7 +67,7 @@ impl LeaderPartition {
 
     /// Keeps expiring acquisition locks while a request to the coordinator is pending. The resulting changes are written
     /// after that request completes.
-    async fn keep_expiring_locks(&self, clock: &dyn Clock) -> Infallible {
+    async fn keep_expiring_locks(&self, clock: &dyn Clock) -> ! {
         loop {
             let deadline = match &mut *self.stage.lock() {
                 Stage::Open(open) => open.expire(clock),

@@ -348,7 +348,7 @@ impl ShareSessions {
         before == after
             || self
                 .partitions
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, resize)
+                .try_update(Ordering::Relaxed, Ordering::Relaxed, resize)
                 .is_ok()
     }
 }
