@@ -40,7 +40,7 @@ def klamm_session_broker(klamm_config: Mapping[str, object]) -> Iterator[Broker]
 
 
 @pytest.hookimpl(hookwrapper=True)
-def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any]:
     """Adds the end of the broker's log to the report of a failed test."""
     report = (yield).get_result()
     fixtures = getattr(item, "funcargs", None) or {}
