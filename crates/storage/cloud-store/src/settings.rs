@@ -136,11 +136,12 @@ impl CloudSettings {
         let mut values = variables.iter().chain(&self.options);
         let is_plaintext = values.any(|(name, value)| name.contains("endpoint") && value.starts_with("http://"));
         // The operator chooses the endpoint's scheme. TLS protects a request body, so only without TLS is the body also hashed
-        // for the signature. Not every S3-compatible server can delete several objects in one request.
+        // for the signature. Not every server that is compatible with S3 or GCS can delete several objects in one request.
         let defaults = [
             ("allow_http", true),
             ("aws_unsigned_payload", !is_plaintext),
             ("aws_disable_bulk_delete", true),
+            ("google_disable_bulk_delete", true),
         ];
         let defaults = defaults.map(|(name, value)| (name.to_owned(), value.to_string()));
         for (name, value) in defaults.into_iter().chain(variables) {
