@@ -15,7 +15,9 @@ pub(super) fn install() -> Result<()> {
         ("kafkajs-schema-registry", "schema-registry.js"),
     ] {
         let script = sources.join(script);
-        let line = format!("env NODE_PATH={} node {}", modules.display(), script.display());
+        // With any broker, kafkajs computes a negative delay until its first throttled response.
+        let node = "node --disable-warning=TimeoutNegativeWarning";
+        let line = format!("env NODE_PATH={} {node} {}", modules.display(), script.display());
         write_command(name, &line)?;
     }
     Ok(())
