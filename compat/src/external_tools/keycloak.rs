@@ -9,7 +9,7 @@ use super::{install_once, require};
 use crate::layout;
 use crate::program::Program;
 
-const VERSION: &str = "26.8.4";
+const VERSION: &str = "26.7.3";
 
 pub(super) fn install() -> Result<()> {
     let cache = layout::cache("keycloak");
