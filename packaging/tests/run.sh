@@ -32,15 +32,19 @@ network_config_dir = "$home/networks"
 END
 }
 
-# A Debian system with a real client, but without Rust, a compiler or the checkout.
+# A Debian system with a real client, but without Rust, a compiler or the checkout. Its label identifies this function and the
+# interpreter, so that a change to either replaces the image.
 create_clean_root() {
-  podman image exists localhost/clean-debian && return
+  local stamp
+  stamp=$({ declare -f create_clean_root && "$KLAMM_PYTHON/bin/python3" --version; } | sha256sum | cut -d ' ' -f 1)
+  [ -z "$(podman images --quiet --filter "label=stamp=$stamp" localhost/clean-debian)" ] || return 0
   mmdebstrap --quiet --variant=apt --include=adduser,kcat,procps,sudo,systemd-sysv \
     --customize-hook="cp --archive '$KLAMM_PYTHON' \$1/opt/python" \
     --customize-hook="ln --symbolic /opt/python/bin/python3 \$1/usr/local/bin/python3" \
     --customize-hook="chroot \$1 useradd --create-home --shell /bin/bash tester" \
     --customize-hook="echo 'tester ALL=(ALL) NOPASSWD: ALL' >\$1/etc/sudoers.d/tester" bookworm - |
-    podman import --quiet --change 'ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin' - localhost/clean-debian
+    podman import --quiet --change "LABEL stamp=$stamp" \
+      --change 'ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin' - localhost/clean-debian
 }
 
 install_clients() {
