@@ -70,6 +70,9 @@ struct Arguments {
     /// Measure only these faults in the `gray-failures` workload
     #[arg(long, value_delimiter = ',', value_name = "NAMES", value_parser = clap::builder::PossibleValuesParser::new(gray_failures::FAULTS))]
     faults: Vec<String>,
+    /// Measure the binary that `cargo xtask dist` has packaged, instead of a new build
+    #[arg(long, conflicts_with_all = ["render", "bootstrap_server"])]
+    packages: bool,
     /// Measure only this server
     #[arg(long, value_name = "SERVER", value_parser = ["kafka", "klamm"])]
     server: Option<String>,
@@ -138,13 +141,16 @@ fn run(arguments: &Arguments) -> Result<()> {
     if servers.contains(&Implementation::Klamm) {
         prerequisites::klamm()?;
     }
-    let environment = Environment::detect(servers.contains(&Implementation::Kafka));
+    let mut environment = Environment::detect(servers.contains(&Implementation::Kafka));
+    if arguments.packages {
+        environment.profile = "dist".to_owned();
+    }
     let mut journal = Journal::new(progress);
     bench.measure(&mut journal, &servers);
     write_results(&journal, &environment)?;
     // Publish results only if both servers ran back to back at full size, because otherwise their ratio is meaningless.
-    // The page also names the build profile, which is unknown for a given binary.
-    if servers.len() == 2 && !arguments.short && layout::given_binary().is_none() {
+    // The page also names the build profile, which is unknown for a given binary other than that of the packages.
+    if servers.len() == 2 && !arguments.short && (arguments.packages || layout::given_binary().is_none()) {
         report::publish(&journal, &environment)?;
         journal.progress.result(&format!("updated {}", report::PAGE));
     }

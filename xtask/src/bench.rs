@@ -1,11 +1,13 @@
 //! `cargo xtask bench`: builds the release binary, then benchmarks both the node and Apache Kafka. A short run only checks
 //! that every workload works. With `--render`, `--bootstrap-server` or `KLAMM_BINARY`, only the benchmark harness is built.
+//! With `--packages`, the node is the binary of the release packages.
 
 use std::path::Path;
 use std::process::Command;
 
 use anyhow::Result;
 
+use crate::dist::Packages;
 use crate::variant::{self, Variant};
 use crate::{command, compat, lock};
 
@@ -27,12 +29,16 @@ pub(crate) struct Options {
 pub(crate) fn run(options: &Options) -> Result<()> {
     let arguments = &options.arguments;
     let needs_no_node = |word: &String| word.starts_with("--bootstrap-server") || word == "--render";
-    if !arguments.iter().any(needs_no_node) && std::env::var_os("KLAMM_BINARY").is_none() {
+    let mut harness = harness();
+    if arguments.iter().any(|word| word == "--packages") {
+        harness.env("KLAMM_BINARY", Packages::open_current()?.node);
+        build_examples()?;
+    } else if !arguments.iter().any(needs_no_node) && std::env::var_os("KLAMM_BINARY").is_none() {
         compat::build_node()?;
         build_examples()?;
     }
     build_harness()?;
-    execute(harness().args(arguments))
+    execute(harness.args(arguments))
 }
 
 /// Runs every workload once at a small size with this binary.
