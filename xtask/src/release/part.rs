@@ -51,7 +51,7 @@ pub(super) enum Part {
     Swap,
     /// Build the previous release from the git history, and upgrade and downgrade a cluster under load
     Upgrade,
-    /// Test the packages in containers
+    /// Test the packages of each architecture that `cargo xtask dist` has built, in containers or under QEMU
     NativePackages,
     /// Long check: thousands of seeds of each simulation, and their coverage
     Simulators,
@@ -67,7 +67,7 @@ pub(super) enum Part {
     Threads,
     /// Long check: two hours of histories under random faults, an hour of overload that must move no leader, and a bulk load
     Soak,
-    /// Long check: test the packages of all architectures in containers and on Kubernetes
+    /// Long check: test the image, the Helm chart and the Strimzi layer on Kubernetes
     Packages,
     /// Long check: each fuzz target for five minutes
     Fuzz,
@@ -139,13 +139,10 @@ impl Part {
             Self::Matrix => system_test::run_all_cases(steps, node, Against::Klamm, &OLDER_KAFKA_VERSIONS)?,
             Self::Threads => run_with_many_threads(steps, node),
             Self::Soak => run_soak_cases(steps, node, seed),
-            Self::Packages => {
-                steps.attempt(
-                    "Helm chart and Strimzi layer on Kubernetes",
-                    kubernetes_check::run_with_packages,
-                );
-                package_tests::run_steps(steps, "")?;
-            }
+            Self::Packages => steps.attempt(
+                "Helm chart and Strimzi layer on Kubernetes",
+                kubernetes_check::run_with_packages,
+            ),
             Self::Fuzz => fuzz::run_steps(steps, &[], fuzz::DEFAULT_SECONDS)?,
             Self::Portable => portability::run_steps(steps),
         }
