@@ -6,6 +6,8 @@ const [broker, topic, groupId] = process.argv.slice(2)
 const main = async () => {
   const consumer = new Kafka({ brokers: [broker], logLevel: logLevel.NOTHING }).consumer({ groupId })
   consumer.on(consumer.events.CRASH, ({ payload }) => {
+    // The first join can arrive while a new node loads the group's partition. kafkajs then restarts the consumer.
+    if (payload.restart && payload.error.type === 'GROUP_LOAD_IN_PROGRESS') return
     console.error(payload.error)
     process.exit(1)
   })
