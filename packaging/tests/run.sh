@@ -37,7 +37,7 @@ END
 create_clean_root() {
   local stamp
   stamp=$({ declare -f create_clean_root && "$KLAMM_PYTHON/bin/python3" --version; } | sha256sum | cut -d ' ' -f 1)
-  [ -z "$(podman images --quiet --filter "label=stamp=$stamp" localhost/clean-debian)" ] || return 0
+  [ "$(podman image inspect --format '{{.Labels.stamp}}' localhost/clean-debian 2>/dev/null)" != "$stamp" ] || return 0
   mmdebstrap --quiet --variant=apt --include=adduser,kcat,procps,sudo,systemd-sysv \
     --customize-hook="cp --archive '$KLAMM_PYTHON' \$1/opt/python" \
     --customize-hook="ln --symbolic /opt/python/bin/python3 \$1/usr/local/bin/python3" \
