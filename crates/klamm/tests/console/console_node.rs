@@ -43,6 +43,16 @@ impl ConsoleNode {
         Self { cluster, port, dir }
     }
 
+    /// Starts the stopped node, and waits until it serves partition 0 of `topic`. As in Kafka, a node has started once the
+    /// controller has unfenced it, which can be before it learns that it leads its partitions.
+    pub(crate) fn start_again(&mut self, topic: &str) {
+        self.cluster.nodes[0].start();
+        eventually("the partition is served", || {
+            let offsets = self.cluster.tool("get-offsets", "", &["--topic", topic], "");
+            offsets.stdout.starts_with(format!("{topic}:0:").as_bytes()).then_some(())
+        });
+    }
+
     /// Runs a tool, which must succeed.
     #[track_caller]
     pub(crate) fn run(&self, command: &str) -> String {

@@ -116,7 +116,7 @@ fn a_search_reveals_no_hidden_topic() {
     console.run("topics --create --topic hidden-too");
     // The restart changes the leaders of all topics in one batch.
     console.cluster.nodes[0].stop();
-    console.cluster.nodes[0].start();
+    console.start_again("t");
     let carol = User::log_in(&console, "carol");
     carol.get("/changes/history").check(
         200,

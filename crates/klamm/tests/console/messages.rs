@@ -225,11 +225,10 @@ fn every_record_of_a_compressed_legacy_message_has_a_page() {
         include_bytes!("../../../wire/records/tests/fixtures/legacy.log"),
     )
     .unwrap();
-    console.cluster.nodes[0].start();
-    let status = |offset: i64| console.get(&format!("/topics/t/messages/0/{offset}")).status;
-    eventually("the log is served", || (status(26) == 200).then_some(()));
-    for offset in 0..26 {
-        assert_eq!(status(offset), 200, "offset {offset}");
+    console.start_again("t");
+    for offset in 0..=26 {
+        let page = console.get(&format!("/topics/t/messages/0/{offset}"));
+        assert_eq!(page.status, 200, "offset {offset}");
     }
 }
 
@@ -242,7 +241,7 @@ fn offsets_for_which_the_leader_returns_no_records_are_reported() {
     let node = &mut console.cluster.nodes[0];
     node.stop();
     std::fs::write(node.data.join("t-0/00000000000000000010.log"), []).unwrap();
-    node.start();
+    console.start_again("t");
     let page = console.get("/topics/t/messages");
     page.check(200, &["returned no records for offsets 3 to 9"]);
     assert_eq!(page.rows().len(), 3);
