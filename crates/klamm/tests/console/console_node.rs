@@ -49,7 +49,10 @@ impl ConsoleNode {
         self.cluster.nodes[0].start();
         eventually("the partition is served", || {
             let offsets = self.cluster.tool("get-offsets", "", &["--topic", topic], "");
-            offsets.stdout.starts_with(format!("{topic}:0:").as_bytes()).then_some(())
+            offsets
+                .stdout
+                .starts_with(format!("{topic}:0:").as_bytes())
+                .then_some(())
         });
     }
 
