@@ -365,8 +365,8 @@ pub(super) const TABLES: &[Table] = tables! {
         }
         "handshake-storm" "a client opens 200 TLS connections/s" {
             alone_p99_ms "p99 end-to-end latency without that client, ms" None;
-            p99_ms "p99 end-to-end latency with that client, ms" None;
-            p99_times "p99 latency with that client ÷ without, factor" AtMost(2.0);
+            p99_ms "p99 end-to-end latency with that client, ms" None because "cpu-saturation";
+            p99_times "p99 latency with that client ÷ without, factor" AtMost(2.0) because "cpu-saturation";
             conns_s "rate of that client, connections/s" None;
         }
     }
