@@ -13,6 +13,7 @@ use klamm_io::sim::{Fault, SimDisk, SimHost, SimRandom, Simulation};
 use klamm_io::{Disk, Random, TaskHandle, TaskKind, Tasks, time};
 use klamm_log::OffsetCheckpoint;
 use klamm_log::meta_properties::MetaProperties;
+use klamm_metadata::BOOT_ID_PATH;
 use klamm_quorum::{FormatOptions, METADATA_LOG_DIR, PublishedImage};
 use klamm_types::{NodeId, PartitionId, TopicPartition};
 use tokio::sync::oneshot;
@@ -265,6 +266,7 @@ impl Server {
     /// Makes one attempt to start the node. If `crash_after` is set, the disk is powered off after that many further disk
     /// changes.
     pub async fn try_start(&mut self, crash_after: Option<u64>) -> StartOutcome {
+        self.provide_boot_id();
         if let Some(changes) = crash_after {
             self.disk().inject(Fault::power_off_after(changes));
         }
@@ -313,6 +315,16 @@ impl Server {
         started
     }
 
+    /// Creates the file with the boot ID unless it exists. After a disk fault, the node starts without one.
+    fn provide_boot_id(&self) {
+        let path = Path::new(BOOT_ID_PATH);
+        if self.disk().exists(path).is_ok_and(|exists| !exists) {
+            let boot_id = format!("{:x}", self.world.random.next_u64());
+            let created = path.parent().map(|parent| self.disk().create_dir_all(parent));
+            drop(created.map(|_| self.disk().replace(path, boot_id.as_bytes())));
+        }
+    }
+
     /// Stops the node, even if it has partly failed, and clears all disk faults.
     pub async fn stop(&mut self, stop_kind: StopKind) {
         self.world
@@ -349,6 +361,10 @@ impl Server {
         self.node = None;
         self.disk().clear_faults();
         self.disk().set_capacity(None);
+        if stop_kind == StopKind::PowerLoss {
+            // The file is missing if the node has not started since the last power loss.
+            let _ = self.disk().remove_file(Path::new(BOOT_ID_PATH));
+        }
         let is_monotonic = !self.world.swarm.operations.may_shrink_synced_logs();
         history.record_flushed(id, self.recovery_points(), is_monotonic);
         // Let the runtime drop the old process's tasks, which happens at their next poll.

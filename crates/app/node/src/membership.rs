@@ -10,6 +10,7 @@ use klamm_lifecycle::{
     AdvertisedListener, BrokerLifecycle, BrokerLifecycleConfig, BrokerSession, ControllerChannel,
     ControllerChannelConfig, ControllerRegistrar, ControllerRegistrationConfig, start_log_reporter,
 };
+use klamm_metadata::{BOOT_ID_PATH, incarnation_id};
 use klamm_quorum::MetadataUpdate;
 use klamm_replica::ReplicaManager;
 use klamm_types::{BrokerEpoch, Uuid};
@@ -27,8 +28,9 @@ pub(crate) struct Incarnation {
 
 impl Incarnation {
     pub(crate) fn new(io: &Io, replicas: &ReplicaManager, session: BrokerSession) -> Self {
+        let boot_id = io.disk.read(Path::new(BOOT_ID_PATH)).unwrap_or_default();
         Self {
-            id: io.random.uuid(),
+            id: incarnation_id(io.random.uuid(), &String::from_utf8_lossy(&boot_id)),
             previous_epoch: replicas.previous_broker_epoch(),
             session,
         }

@@ -2,12 +2,14 @@
 //!
 //! Every controller derives this state from the records, so neither a failover nor another crash restarts a wait. Its clock stops
 //! while the quorum is down. A snapshot has no such state, which can only lengthen a wait.
+//!
+//! A broker that was only killed has lost no record, so its election does not wait.
 
 use std::collections::BTreeMap;
 
-use klamm_metadata::MetadataImage;
+use klamm_metadata::{BrokerRegistration, MetadataImage, is_same_boot};
 use klamm_protocol::MetadataRecord;
-use klamm_types::{NodeId, Timestamp};
+use klamm_types::{NodeId, Timestamp, Uuid};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Absences {
@@ -18,6 +20,16 @@ pub(crate) struct Absences {
     /// log then lacks the records that a power loss is likely to have destroyed.
     overlap_min_ms: i64,
     brokers: BTreeMap<NodeId, Presence>,
+    machines: BTreeMap<NodeId, Machine>,
+}
+
+/// The kernel and the disks of a broker's latest registration.
+#[derive(Clone, Debug)]
+struct Machine {
+    incarnation_id: Uuid,
+    directories: Vec<Uuid>,
+    /// The last time at which the broker may have returned with fewer records, or `None` if it never has.
+    changed_at_ms: Option<i64>,
 }
 
 #[derive(Clone, Debug)]
@@ -35,8 +47,12 @@ impl Absences {
             last_tick: None,
             overlap_min_ms: session_timeout_ms + SIMULTANEOUS_MS,
             brokers: BTreeMap::new(),
+            machines: BTreeMap::new(),
         };
         absences.update(image);
+        for machine in absences.machines.values_mut() {
+            machine.changed_at_ms = Some(0);
+        }
         absences
     }
 
@@ -63,7 +79,9 @@ impl Absences {
     pub(crate) fn update(&mut self, image: &MetadataImage) {
         let now = self.uptime_ms;
         self.brokers.retain(|id, _| image.cluster.broker(*id).is_some());
+        self.machines.retain(|id, _| image.cluster.broker(*id).is_some());
         for broker in image.cluster.brokers.values() {
+            self.update_machine(broker);
             let is_fenced = broker.is_fenced;
             if self
                 .brokers
@@ -91,13 +109,36 @@ impl Absences {
         }
     }
 
+    fn update_machine(&mut self, broker: &BrokerRegistration) {
+        let changed_at_ms = match self.machines.get(&broker.id) {
+            None => None,
+            Some(known)
+                if is_same_boot(known.incarnation_id, broker.incarnation_id)
+                    && known.directories == broker.directories =>
+            {
+                return;
+            }
+            Some(_) => Some(self.uptime_ms),
+        };
+        let machine = Machine {
+            incarnation_id: broker.incarnation_id,
+            directories: broker.directories.clone(),
+            changed_at_ms,
+        };
+        self.machines.insert(broker.id, machine);
+    }
+
     /// Returns the part of `timeout_ms` for which the election of `candidate` still waits for `absent`.
     pub(crate) fn remaining_wait_ms(&self, candidate: NodeId, absent: NodeId, timeout_ms: i64) -> i64 {
-        match self
-            .brokers
-            .get(&absent)
-            .and_then(|absent| absent.waits.get(&candidate))
-        {
+        let Some((absent, machine)) = self.brokers.get(&absent).zip(self.machines.get(&candidate)) else {
+            return timeout_ms;
+        };
+        // After a power loss of both, the candidate can register again before the absent broker's session expires.
+        let may_lack_records = |changed_at_ms: i64| absent.since_ms - changed_at_ms <= self.overlap_min_ms;
+        if absent.is_fenced && !machine.changed_at_ms.is_some_and(may_lack_records) {
+            return 0;
+        }
+        match absent.waits.get(&candidate) {
             Some(Some(since_ms)) => timeout_ms - (self.uptime_ms - since_ms),
             Some(None) => 0,
             None => timeout_ms,

@@ -16,6 +16,7 @@ mod delta;
 mod error;
 mod feature;
 mod image;
+mod incarnation;
 mod loader;
 mod log_query;
 mod log_summary;
@@ -35,6 +36,7 @@ pub use feature::{
     MetadataVersion, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_VERSION, VersionRange,
 };
 pub use image::{FeaturesImage, MetadataImage};
+pub use incarnation::{BOOT_ID_PATH, incarnation_id, is_same_boot};
 pub use loader::MetadataLoader;
 pub use log_query::{LogQuery, LogReport};
 pub use log_summary::{LogRanking, LogSummary};
