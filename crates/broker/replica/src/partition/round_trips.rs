@@ -30,7 +30,7 @@ impl RoundTrips {
 }
 
 /// No link on Earth needs longer.
-const ROUND_TRIP_MAX: Duration = Duration::from_millis(700);
+pub(super) const ROUND_TRIP_MAX: Duration = Duration::from_millis(700);
 /// Such a pause says nothing about the distance.
 const OUTAGE_MIN: Duration = Duration::from_secs(1);
 

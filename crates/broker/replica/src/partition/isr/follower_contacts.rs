@@ -13,6 +13,7 @@ use klamm_io::Monotonic;
 use klamm_types::{BrokerEpoch, NodeId};
 
 use crate::partition::ActiveBrokers;
+use crate::partition::round_trips::ROUND_TRIP_MAX;
 
 #[derive(Debug, Default)]
 pub(crate) struct FollowerContacts {
@@ -29,6 +30,7 @@ struct Contact {
     due_at: AtomicU64,
     /// The time until which the last late fetch counts as recent.
     late_until: AtomicU64,
+    /// Starts at the maximum, because a distant follower's first responses can be too large for a measurement.
     round_trip_ns: AtomicU64,
 }
 
@@ -66,7 +68,7 @@ impl FollowerContacts {
             epoch,
             due_at: AtomicU64::new(due_at.0),
             late_until: AtomicU64::new(0),
-            round_trip_ns: AtomicU64::new(0),
+            round_trip_ns: AtomicU64::new(ROUND_TRIP_MAX.as_nanos() as u64),
         });
         self.followers.rcu(|current| {
             let mut followers = BTreeMap::clone(current);
@@ -141,6 +143,7 @@ mod tests {
 
     fn fetch(contacts: &FollowerContacts, replica: i32, seconds: u64) {
         contacts.record_fetch(NodeId(replica), BrokerEpoch(1), Duration::from_secs(2), at(seconds));
+        contacts.set_round_trip(NodeId(replica), Duration::ZERO);
     }
 
     #[test]
