@@ -293,6 +293,11 @@ pub(crate) const CASES: &[Case] = &[
         experiments::slow_network,
     ),
     both("hiccups", HICCUP_TOOLS, experiments::hiccups),
+    both(
+        "new-distant-replica",
+        &[Tool::Nftables, Tool::Wirefilter],
+        experiments::new_distant_replica,
+    ),
     klamm("bulk-load", &[Tool::Nftables], experiments::bulk_load),
     klamm("rolling-swap", &[ApacheKafka, FranzGo], replication::combined).with_releases(ALL_RELEASES),
     klamm(

@@ -56,7 +56,7 @@ pub struct State {
     pub recompressed: BTreeSet<String>,
     /// The process pauses of each node, in milliseconds.
     pauses: Vec<(NodeId, RangeInclusive<u64>)>,
-    /// The pauses that outlasted a leader's lease.
+    /// The pauses after which a controller may have replaced a leader early.
     pub long_pauses: Vec<(NodeId, Range<Tick>)>,
     pub partitions: BTreeMap<PartitionKey, Partition>,
     /// The published registrations of each partition, including internal topics.
@@ -280,7 +280,7 @@ impl History {
         self.lock().pauses.push((node, during));
     }
 
-    /// Records that `node` resumes now from a pause that began at `since` and outlasted its lease.
+    /// Records that `node` resumes now from a pause that began at `since` and was long enough for an early failover.
     pub fn record_long_pause(&self, node: NodeId, since: Tick) {
         let mut state = self.lock();
         let now = state.tick();

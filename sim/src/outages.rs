@@ -1,6 +1,7 @@
 //! Faults that require several nodes: simultaneous crashes, process pauses and network partitions.
 
 use std::net::IpAddr;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use klamm_io::sim::Simulation;
@@ -45,8 +46,10 @@ impl Scenario {
         let to_ms = from_ms + duration.as_millis() as u64 + 1;
         self.world.history.record_pause(id, from_ms..=to_ms);
         let since = self.world.history.call();
+        // A broker that has taken writes without `acks=all` behaves like Kafka's, which acknowledges them after any pause.
+        let is_replaced_early = duration >= SILENCE_TIMEOUT && !self.world.has_mixed_acks.swap(true, Ordering::Relaxed);
         self.run_for(duration).await;
-        if duration >= SILENCE_TIMEOUT {
+        if is_replaced_early {
             self.world.history.record_long_pause(id, since);
         }
         self.cluster.nodes[node].host.resume();

@@ -1,6 +1,7 @@
 //! The state shared by all clients and checkers of one run.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use klamm_io::sim::{SimRandom, Simulation};
 
@@ -33,6 +34,9 @@ pub struct World {
     pub ownership: Ownership,
     pub batch_cache: BatchCache,
     pub phase: Phase,
+    /// Whether producers also use `acks=0` and `acks=1`, which prevents early failovers. In half of the runs, they start to do so
+    /// only during the first long pause.
+    pub has_mixed_acks: Arc<AtomicBool>,
     pub verdict: Verdict,
     pub counters: Counters,
     /// `None` in a client run.
@@ -53,6 +57,7 @@ impl World {
             ownership: Ownership::default(),
             batch_cache: BatchCache::default(),
             phase: Phase::default(),
+            has_mixed_acks: Arc::new(simulation.random.fork("acks").one_in(2).into()),
             verdict: Verdict::new(verbose),
             counters: Counters::default(),
             timeline: None,

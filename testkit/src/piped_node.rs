@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 use std::sync::Mutex;
 use std::sync::mpsc::{self, Receiver};
 use std::thread;
+use std::time::Duration;
 
 use rustix::process::Signal;
 
@@ -78,6 +79,12 @@ impl PipedNode {
     /// Reads the node's output until all processes that share the pipe have closed it.
     pub fn read_to_end(&mut self) -> String {
         self.lines.get_mut().unwrap().iter().collect()
+    }
+
+    /// Stops the process with SIGSTOP, and returns after `length`. SIGCONT resumes it.
+    pub fn freeze_for(&self, length: Duration) {
+        self.signal(Signal::STOP);
+        thread::sleep(length);
     }
 
     pub fn signal(&self, signal: Signal) {

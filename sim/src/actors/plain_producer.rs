@@ -1,5 +1,6 @@
 //! A non-idempotent producer that sends each batch once, with a random `acks` setting and no retries.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -29,10 +30,11 @@ pub async fn run(world: World, mut link: Link, random: SimRandom) {
             topic,
             partition,
         };
+        let has_mixed_acks = world.has_mixed_acks.load(Ordering::Relaxed);
         match random.below(8) {
-            0 => drop(producer.send_enclosed().await),
-            1 => drop(producer.send(0).await),
-            2 | 3 => drop(producer.send(1).await),
+            0 if has_mixed_acks => drop(producer.send_enclosed().await),
+            1 if has_mixed_acks => drop(producer.send(0).await),
+            2 | 3 if has_mixed_acks => drop(producer.send(1).await),
             4 => drop(producer.send_pipelined().await),
             _ => drop(producer.send(ACKS_ALL).await),
         }
@@ -95,7 +97,11 @@ impl Producer<'_> {
             let topic = self.topic.clone();
             async move {
                 time::sleep(Duration::from_millis(number)).await;
-                let acks = if random.one_in(5) { 1 } else { ACKS_ALL };
+                let acks = if world.has_mixed_acks.load(Ordering::Relaxed) && random.one_in(5) {
+                    1
+                } else {
+                    ACKS_ALL
+                };
                 let mut producer = Producer {
                     world,
                     link: &mut link,

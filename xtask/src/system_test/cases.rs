@@ -120,7 +120,13 @@ const CI_SUITE_CLASSES: [&str; 10] = [
 ];
 
 /// The prefixes of the fault experiments, which only a release check runs.
-const EXPERIMENTS: [&str; 4] = ["gray-failures", "history-", "false-alarms-", "bulk-load"];
+const EXPERIMENTS: [&str; 5] = [
+    "gray-failures",
+    "history-",
+    "false-alarms-",
+    "bulk-load",
+    "new-distant-replica",
+];
 /// The case that builds the previous release. It is a separate part of the release check.
 const UPGRADE: &str = "rolling-upgrade";
 
@@ -154,6 +160,7 @@ const VERSION_INDEPENDENT: &[&str] = &[
     "false-alarms-network",
     "hiccups",
     "bulk-load",
+    "new-distant-replica",
 ];
 
 /// The implementation that the nodes of a case run.

@@ -9,8 +9,10 @@ use anyhow::Result;
 use klamm_testkit::{Process, wait_while};
 use tempfile::TempDir;
 
+use super::injector::{Injector, next_node};
 use crate::replication::namespaces::{Namespaces, TEST};
 
+const DISTANT_ONE_WAY_DELAY: Duration = Duration::from_millis(150);
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -56,6 +58,16 @@ impl DelayedLink {
         }
         Ok(())
     }
+}
+
+/// Restarts a node at a round trip of 300 ms from the two others. A delay that rises on established connections is a different fault.
+pub(super) fn move_away(injector: &mut Injector, node: i32) -> Result<Vec<DelayedLink>> {
+    injector.cluster.node_mut(node)?.stop()?;
+    let peers = [next_node(node), next_node(next_node(node))].into_iter();
+    let links = peers.map(|peer| DelayedLink::create(&injector.network, node, peer, DISTANT_ONE_WAY_DELAY));
+    let links = links.collect::<Result<_>>()?;
+    injector.cluster.node_mut(node)?.start()?;
+    Ok(links)
 }
 
 /// Starts a VDE program, which runs until its stdin closes.

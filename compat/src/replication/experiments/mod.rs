@@ -4,6 +4,7 @@
 
 mod bulk_load;
 mod delay;
+mod distant_replica;
 mod false_alarms;
 mod fault;
 mod hiccups;
@@ -11,6 +12,7 @@ mod history;
 mod injector;
 mod name_server;
 mod outage;
+mod partition_changes;
 mod probe;
 mod sandbox;
 mod saturation;
@@ -69,6 +71,7 @@ enum Experiment {
     FalseAlarms,
     Hiccups,
     BulkLoad,
+    DistantReplica,
 }
 
 /// Runs each fault on a new cluster, because the response to a fault backs off after earlier faults.
@@ -110,6 +113,11 @@ pub(crate) fn slow_network(context: &CaseContext<'_>) -> Result<()> {
 
 pub(crate) fn bulk_load(context: &CaseContext<'_>) -> Result<()> {
     spawn(Experiment::BulkLoad, None, context.directory)
+}
+
+pub(crate) fn new_distant_replica(context: &CaseContext<'_>) -> Result<()> {
+    let against = format!("--experiment-against={}", value_name(&context.implementation));
+    spawn_with(Experiment::DistantReplica, vec![against], context.directory)
 }
 
 /// Runs the single experiment that the options request. Returns `None` if they request none.
@@ -157,6 +165,7 @@ fn run_in_sandbox(experiment: Experiment, options: &Options) -> Result<()> {
         .as_deref()
         .context("--experiment-directory is missing")?;
     let fault = own.experiment_fault.context("--experiment-fault is missing");
+    let implementation = own.experiment_against.context("--experiment-against is missing");
     let duration = Duration::from_secs(own.duration.unwrap_or(if options.short { 30 } else { 120 }));
     let schedule = history::Schedule {
         seed: own.seed,
@@ -171,10 +180,8 @@ fn run_in_sandbox(experiment: Experiment, options: &Options) -> Result<()> {
         Experiment::MixedHistory => history::check(directory, Kafka, &schedule),
         Experiment::LossyHistory => history::check_loss_is_detected(directory, own.seed),
         Experiment::FalseAlarms => false_alarms::check(directory, fault?, duration),
-        Experiment::Hiccups => {
-            let implementation = own.experiment_against.context("--experiment-against is missing")?;
-            hiccups::run_cells(directory, implementation, &own.experiment_cells, options)
-        }
+        Experiment::Hiccups => hiccups::run_cells(directory, implementation?, &own.experiment_cells, options),
+        Experiment::DistantReplica => distant_replica::check(directory, implementation?),
         Experiment::BulkLoad => bulk_load::check(directory, duration),
     }
 }

@@ -13,7 +13,9 @@ use klamm_client::ConnectionConfig;
 use klamm_config::{NodeConfig, SelfHealingConfig, keys};
 use klamm_coordinator_runtime::Coordinators;
 use klamm_io::{Clock, Io, NetworkThreads, SocketAddr, TaskKind, ThreadHandle, time, watch};
-use klamm_lifecycle::{BrokerLifecycle, BrokerSession, start_alter_partition_sender, wait_for_first_image};
+use klamm_lifecycle::{
+    BrokerLifecycle, BrokerSession, EarlyFailover, start_alter_partition_sender, wait_for_first_image,
+};
 use klamm_logging::load_bar;
 use klamm_quorum::{MetadataPublisher, MetadataUpdate, QuorumStatus};
 use klamm_registry_runtime::Registry;
@@ -99,7 +101,7 @@ impl BrokerServer {
         blocked_threads::start_watchdog(shared, &replicas);
         let fetcher_threads = background.enter(|| start_replication(shared, &replicas, incarnation.id))?;
         let applied = start_applying_metadata(io, config, &replicas, updates.replicas, subscribers, background);
-        start_lease(shared, &session, &applied);
+        session.early_failover().start(io, quorum.watch(), applied.clone());
         let updates = updates.lifecycle;
         let lifecycle = membership::register_broker(shared, &replicas, incarnation, &addresses, updates, background);
         self_healing::start(shared, &replicas, &lifecycle, &threads, assignments);
@@ -282,23 +284,17 @@ async fn catch_up(
 }
 
 fn start_session(shared: &SharedServer) -> BrokerSession {
-    BrokerSession::new(shared.config.duration(keys::BROKER_SESSION_TIMEOUT_MS))
-        .with_quorum(shared.quorum.watch())
-        .with_contact_checks(&shared.io, SelfHealingConfig::new(&shared.config).fetch_period)
-}
-
-/// Without self-healing and fencing on disconnects, a leader is replaced no earlier than in Kafka, and needs no lease.
-fn start_lease(shared: &SharedServer, session: &BrokerSession, applied: &watch::Receiver<Offset>) {
+    let timeout = shared.config.duration(keys::BROKER_SESSION_TIMEOUT_MS);
     let healing = SelfHealingConfig::new(&shared.config);
-    if healing.is_enabled || healing.disconnect_grace.is_some() {
-        // The session starts at the last heartbeat, which can be a whole interval older than the last metadata fetch.
-        let heartbeat_interval = shared.config.duration(keys::BROKER_HEARTBEAT_INTERVAL_MS);
-        let session_left = session.timeout().saturating_sub(heartbeat_interval);
-        let silence_timeout = healing
-            .silence_timeout
-            .map_or(session_left, |timeout| timeout.min(session_left));
-        session.start_lease(&shared.io, silence_timeout, applied.clone());
-    }
+    let early_failover = if healing.is_enabled || healing.disconnect_grace.is_some() {
+        EarlyFailover::new(timeout, &shared.quorum.status())
+    } else {
+        EarlyFailover::default()
+    };
+    BrokerSession::new(timeout)
+        .with_quorum(shared.quorum.watch())
+        .with_early_failover(early_failover)
+        .with_contact_checks(&shared.io, healing.fetch_period)
 }
 
 async fn open_replicas(

@@ -251,6 +251,7 @@ impl Lifecycle {
                 // state.
                 () = channel.wait_for_new_controller(&mut controller) => self.send_now(),
                 () = self.config.log_mailbox.wait_for_reports() => self.send_now(),
+                () = self.config.session.early_failover().wait_for_withdrawal() => self.send_now(),
                 () = time::sleep_until(&*self.io.clock, wake_at) => {}
             }
         }

@@ -5,15 +5,16 @@
 //! twice.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use klamm_healing::{BrokerHealth, LeaderLease, LeaseInput, TICK_INTERVAL};
+use klamm_healing::BrokerHealth;
 use klamm_io::{Io, Monotonic, TaskKind, time, watch};
 use klamm_quorum::QuorumStatus;
-use klamm_replica::Lease;
-use klamm_types::Offset;
+use klamm_replica::LeaderStatus;
 use parking_lot::Mutex;
+
+use crate::EarlyFailover;
 
 /// The broker's view of its session. Clones share it.
 #[derive(Clone, Debug)]
@@ -22,8 +23,7 @@ pub struct BrokerSession {
     /// The session timeout that a Klamm controller reported last, or 0.
     controller_timeout_ms: Arc<AtomicU64>,
     expires_at: Arc<AtomicU64>,
-    lease_expires_at: Arc<AtomicU64>,
-    is_lease_unproven: Arc<AtomicBool>,
+    early_failover: EarlyFailover,
     health: Arc<Mutex<BrokerHealth>>,
     /// The time until which this broker counts as being in contact with the active controller.
     in_contact_until: Arc<AtomicU64>,
@@ -47,8 +47,7 @@ impl BrokerSession {
             timeout,
             controller_timeout_ms: Arc::default(),
             expires_at: Arc::new(AtomicU64::new(u64::MAX)),
-            lease_expires_at: Arc::new(AtomicU64::new(u64::MAX)),
-            is_lease_unproven: Arc::default(),
+            early_failover: EarlyFailover::default(),
             health: Arc::default(),
             in_contact_until: Arc::new(AtomicU64::new(u64::MAX)),
             fetch_period: timeout,
@@ -90,60 +89,23 @@ impl BrokerSession {
         }
     }
 
-    /// Makes the broker's lease depend on its contact with the controller, which fences it after `silence_timeout`. `applied` is
-    /// the offset of the last metadata record that the partitions reflect.
-    pub fn start_lease(&self, io: &Io, silence_timeout: Duration, applied: watch::Receiver<Offset>) {
-        let lease = LeaderLease::new(
-            Duration::from_nanos(io.clock.monotonic().0),
-            silence_timeout,
-            self.timeout,
-        );
-        let renewals = self.clone().renew_lease(io.clone(), lease, applied);
-        io.tasks.child("leader-lease").spawn(TaskKind::IsrMaintenance, renewals);
+    #[must_use]
+    pub fn with_early_failover(self, early_failover: EarlyFailover) -> Self {
+        Self { early_failover, ..self }
     }
 
-    async fn renew_lease(self, io: Io, mut lease: LeaderLease, applied: watch::Receiver<Offset>) {
-        let Some(mut quorum) = self.quorum.clone() else { return };
-        loop {
-            let known = quorum.borrow().disconnected_at;
-            let input = self.lease_input(io.clock.monotonic(), &quorum.borrow(), *applied.borrow());
-            let expires_at = Monotonic(0).plus(lease.check(input));
-            self.lease_expires_at.store(expires_at.0, Ordering::Relaxed);
-            self.is_lease_unproven.store(!lease.is_proven(), Ordering::Relaxed);
-            let disconnect = quorum.wait_for(|status| status.disconnected_at != known);
-            if matches!(time::timeout(TICK_INTERVAL, disconnect).await, Ok(Err(_))) {
-                // The quorum task has exited, because the node stops.
-                return;
-            }
-        }
+    pub fn early_failover(&self) -> &EarlyFailover {
+        &self.early_failover
     }
 
-    fn lease_input(&self, now: Monotonic, quorum: &QuorumStatus, applied: Offset) -> LeaseInput {
-        let is_sole_voter = quorum.is_leader && quorum.voters.len() == 1;
-        LeaseInput {
-            now: Duration::from_nanos(now.0),
-            contacted_at: quorum.contacted_at.map(|at| Duration::from_nanos(at.0)),
-            log_end: quorum.end.offset,
-            applied,
-            disconnected_at: quorum.disconnected_at.map(|at| Duration::from_nanos(at.0)),
-            is_sole_voter,
-            is_left_behind: self.health().is_left_behind,
-        }
-    }
-
-    pub fn lease(&self, now: Monotonic) -> Lease {
-        if now.0 >= self.lease_expires_at.load(Ordering::Relaxed) {
-            Lease::Expired
+    pub fn leader_status(&self) -> LeaderStatus {
+        if !self.early_failover.may_acknowledge() {
+            LeaderStatus::Unconfirmed
         } else if self.expires_at.load(Ordering::Relaxed) == RELINQUISHED {
-            Lease::Relinquished
+            LeaderStatus::Relinquished
         } else {
-            Lease::Valid
+            LeaderStatus::Confirmed
         }
-    }
-
-    /// Returns whether the lease has expired, or holds only because the quorum seems to be down.
-    pub fn is_lease_unproven(&self) -> bool {
-        self.is_lease_unproven.load(Ordering::Relaxed)
     }
 
     pub fn timeout(&self) -> Duration {

@@ -14,7 +14,7 @@ use klamm_healing::PeerContact;
 use klamm_io::{Io, Monotonic, time};
 use klamm_protocol::messages::metadata_request::MetadataRequest;
 use klamm_quorum::MetadataCache;
-use klamm_types::{NodeId, Offset};
+use klamm_types::NodeId;
 
 pub struct FencingCheck {
     io: Io,
@@ -23,8 +23,6 @@ pub struct FencingCheck {
     brokers: BrokerChannels,
     /// The highest metadata offset of a broker that has reported this broker as fenced.
     fenced_at: AtomicI64,
-    /// The highest metadata offset that a contacted broker has applied.
-    peer_offset: AtomicI64,
     /// The time of the last refresh. The mutex is held for the duration of a refresh.
     refreshed_at: tokio::sync::Mutex<Option<Monotonic>>,
 }
@@ -37,7 +35,6 @@ impl FencingCheck {
             metadata,
             brokers,
             fenced_at: AtomicI64::new(i64::MIN),
-            peer_offset: AtomicI64::new(i64::MIN),
             refreshed_at: tokio::sync::Mutex::default(),
         }
     }
@@ -45,11 +42,6 @@ impl FencingCheck {
     /// Returns whether this broker is known to be fenced in metadata that it has not applied yet.
     pub fn is_fenced(&self) -> bool {
         self.fenced_at.load(Ordering::Relaxed) > self.metadata.last_offset().0
-    }
-
-    /// Returns the highest metadata offset that [`Self::contact_peers`] has found on another broker.
-    pub fn peer_offset(&self) -> Offset {
-        Offset(self.peer_offset.load(Ordering::Relaxed))
     }
 
     /// Queries a few brokers, unless the last result is still fresh.
@@ -100,12 +92,7 @@ impl FencingCheck {
             Err(_) | Ok(Err(ClientError::Disconnected { .. } | ClientError::RequestTimeout { .. })) => {
                 PeerContact::Silent
             }
-            Ok(Err(_)) => PeerContact::Responsive,
-            Ok(Ok(versions)) => {
-                self.peer_offset
-                    .fetch_max(versions.finalized_features_epoch, Ordering::Relaxed);
-                PeerContact::Responsive
-            }
+            Ok(_) => PeerContact::Responsive,
         }
     }
 

@@ -47,7 +47,7 @@ pub use partition::waiting::wake_batch::batch_fetch_wakeups;
 pub use partition::waiting::{Event, Events, Interest, ParkGuard, WaitQueue, Wake};
 pub use partition::{
     Append, AppendResult, Commit, FetchClock, FetchEffect, FetchPosition, FetchResult, Follower, FollowerStep,
-    IdleFetch, Isolation, IsrChange, IsrProposal, Leader, Lease, LogEnds, MirrorLeader, MirrorLog, OffsetQuery,
+    IdleFetch, Isolation, IsrChange, IsrProposal, Leader, LeaderStatus, LogEnds, MirrorLeader, MirrorLog, OffsetQuery,
     Partition, PartitionConfig, PartitionError, PendingWrite, Read, ReadFrom, ReadRequest, ReplicaFetch, ReplicaStatus,
     ReplicaView, Submission, TieredReplica, Traffic, TrafficCounters,
 };

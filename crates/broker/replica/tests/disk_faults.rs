@@ -8,7 +8,7 @@ use crate::fixture::{
 };
 use klamm_io::sim::{self, DiskOp, Fault, FaultKind};
 use klamm_io::time;
-use klamm_replica::{Commit, Isolation, Lease, PartitionError};
+use klamm_replica::{Commit, Isolation, LeaderStatus, PartitionError};
 use klamm_types::{ErrorCode, LeaderEpoch, Offset};
 
 use Isolation::ReadUncommitted;
@@ -55,7 +55,7 @@ fn consumers_do_not_see_records_whose_write_or_sync_failed() {
             let lost = Commit::Lost(ErrorCode::KAFKA_STORAGE_ERROR);
             assert_eq!(partition.commit_of(Offset(1), LeaderEpoch(0)), lost, "{fault:?}");
             assert_eq!(
-                partition.flush_of(Offset(1), LeaderEpoch(0), Lease::Valid),
+                partition.flush_of(Offset(1), LeaderEpoch(0), LeaderStatus::Confirmed),
                 lost,
                 "{fault:?}"
             );

@@ -9,7 +9,7 @@ use crate::fixture::{
 use klamm_io::sim::{self, DiskOp, Fault, FaultKind, SimHost, Simulation};
 use klamm_io::time;
 use klamm_records::BatchSpec;
-use klamm_replica::{Commit, Lease};
+use klamm_replica::{Commit, LeaderStatus};
 use klamm_types::{LeaderEpoch, Offset, PartitionId};
 
 #[test]
@@ -85,12 +85,12 @@ fn appends_share_a_sync_and_do_not_block() {
         }
         let partition = broker.partition("orders", 0);
         assert_eq!(
-            partition.flush_of(Offset(50), LeaderEpoch(0), Lease::Valid),
+            partition.flush_of(Offset(50), LeaderEpoch(0), LeaderStatus::Confirmed),
             Commit::Waiting
         );
         time::sleep(Duration::from_millis(100)).await;
         assert_eq!(
-            partition.flush_of(Offset(50), LeaderEpoch(0), Lease::Valid),
+            partition.flush_of(Offset(50), LeaderEpoch(0), LeaderStatus::Confirmed),
             Commit::Done
         );
         assert_eq!(partition.commit_of(Offset(50), LeaderEpoch(0)), Commit::Done);

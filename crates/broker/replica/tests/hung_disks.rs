@@ -20,8 +20,8 @@ use klamm_protocol::messages::partition_change_record::PartitionChangeRecord;
 use klamm_protocol::messages::register_broker_record::RegisterBrokerRecord;
 use klamm_records::BatchSpec;
 use klamm_replica::{
-    AppendResult, Commit, DirectoryAssignment, Isolation, Lease, MultiRead, OffsetQuery, Partition, PartitionError,
-    PendingWrite, ReadLimits, ReadRequest, ReplicaManager,
+    AppendResult, Commit, DirectoryAssignment, Isolation, LeaderStatus, MultiRead, OffsetQuery, Partition,
+    PartitionError, PendingWrite, ReadLimits, ReadRequest, ReplicaManager,
 };
 use klamm_types::{LeaderEpoch, Offset, PartitionId, Uuid};
 use parking_lot::{Condvar, Mutex};
@@ -388,7 +388,7 @@ fn readers_get_the_last_completed_state_of_a_hung_partition() {
         let appending = broker.start_hung_append().await;
         assert_eq!(hung.commit_of(Offset::ZERO, LeaderEpoch(0)), Commit::Waiting);
         assert_eq!(
-            hung.flush_of(Offset::ZERO, LeaderEpoch(0), Lease::Valid),
+            hung.flush_of(Offset::ZERO, LeaderEpoch(0), LeaderStatus::Confirmed),
             Commit::Waiting
         );
         assert_eq!(hung.size_and_lag(), Some((0, 0)));

@@ -12,7 +12,7 @@ mod group_commit;
 mod hung_disks;
 mod idle_partitions;
 mod initial_delay;
-mod leases;
+mod leader_status;
 mod mirrors;
 mod moves;
 mod partitions;

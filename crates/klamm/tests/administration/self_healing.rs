@@ -66,6 +66,14 @@ async fn is_write_acknowledged(cluster: &SimulatedCluster, connection: &Connecti
     response.is_ok_and(|response| response.responses[0].partition_responses[0].error_code == 0)
 }
 
+/// Writes a record, and waits until the leader has withdrawn its consent to early failover.
+async fn write_with_acks_1(cluster: &SimulatedCluster, leader: usize) -> Connection {
+    let connection = connect(cluster, &format!("n{leader}"), 9092).await;
+    assert!(is_write_acknowledged(cluster, &connection).await);
+    time::sleep(Duration::from_millis(100)).await;
+    connection
+}
+
 /// Waits until `successor` leads, and returns how long that took.
 async fn wait_for_leader(cluster: &SimulatedCluster, successor: usize) -> Duration {
     let started_at = cluster.now();
@@ -85,12 +93,15 @@ async fn wait_for_leader(cluster: &SimulatedCluster, successor: usize) -> Durati
 }
 
 #[test]
-fn a_crashed_node_is_replaced_without_waiting_for_its_lease() {
-    for position in 0..2 {
+fn a_crashed_node_is_replaced_immediately_whatever_its_producers_acks() {
+    for (position, has_acks_1) in [(0, false), (1, false), (0, true), (1, true)] {
         with_cluster(|mut cluster| async move {
             let mut replicas = nodes(&cluster).await;
             replicas.rotate_left(position);
             create_topic(&cluster, replicas).await;
+            if has_acks_1 {
+                write_with_acks_1(&cluster, replicas[0]).await;
+            }
             cluster.kill(replicas[0]);
             assert!(wait_for_leader(&cluster, replicas[1]).await < Duration::from_secs(1));
         });
@@ -98,7 +109,7 @@ fn a_crashed_node_is_replaced_without_waiting_for_its_lease() {
 }
 
 #[test]
-fn a_leader_that_does_not_see_the_resets_of_a_firewall_is_replaced_only_after_its_lease() {
+fn a_leader_that_does_not_see_the_resets_of_a_firewall_acknowledges_nothing_after_its_replacement() {
     for position in 0..2 {
         with_cluster(|cluster| async move {
             let mut replicas = nodes(&cluster).await;
@@ -115,6 +126,53 @@ fn a_leader_that_does_not_see_the_resets_of_a_firewall_is_replaced_only_after_it
             assert_ne!(write.await, Ok(true), "{position}");
         });
     }
+}
+
+#[test]
+fn a_leader_with_acks_1_writes_is_kept_until_its_session_expires() {
+    for (position, is_paused) in [(0, true), (1, true), (0, false), (1, false)] {
+        with_cluster(|cluster| async move {
+            let mut replicas = nodes(&cluster).await;
+            replicas.rotate_left(position);
+            create_topic(&cluster, replicas).await;
+            write_with_acks_1(&cluster, replicas[0]).await;
+            if is_paused {
+                cluster.pause(replicas[0]);
+            } else {
+                for peer in &replicas[1..] {
+                    cluster.net.block(cluster.host(*peer).ip, cluster.host(replicas[0]).ip);
+                }
+            }
+            let failover_time = wait_for_leader(&cluster, replicas[1]).await;
+            assert!(
+                failover_time > Duration::from_millis(6800),
+                "{position} {is_paused} {failover_time:?}"
+            );
+        });
+    }
+}
+
+#[test]
+fn a_leader_fails_over_early_again_ten_minutes_after_its_last_acks_1_write() {
+    with_cluster(|cluster| async move {
+        let replicas = nodes(&cluster).await;
+        create_topic(&cluster, replicas).await;
+        write_with_acks_1(&cluster, replicas[0]).await;
+        time::sleep(Duration::from_secs(620)).await;
+        cluster.pause(replicas[0]);
+        assert!(wait_for_leader(&cluster, replicas[1]).await < Duration::from_secs(6));
+    });
+}
+
+#[test]
+fn acks_1_writes_do_not_wait_for_a_paused_follower() {
+    with_one_controller("", |cluster| async move {
+        create_topic(&cluster, [2, 3, 1]).await;
+        cluster.pause(3);
+        let started_at = cluster.now();
+        write_with_acks_1(&cluster, 2).await;
+        assert!(cluster.now() - started_at < Duration::from_millis(500));
+    });
 }
 
 #[test]

@@ -3,6 +3,7 @@
 mod bootstrap_snapshot;
 mod corruption;
 mod dedicated_roles;
+mod early_failover;
 mod failover;
 mod kraft_version;
 mod lagging_broker;

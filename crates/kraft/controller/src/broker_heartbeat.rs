@@ -11,8 +11,10 @@ use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use klamm_protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 use klamm_protocol::messages::broker_registration_change_record::BrokerRegistrationChangeRecord;
+use klamm_protocol::messages::no_op_record::NoOpRecord;
 use klamm_protocol::private_tags::{
-    FORCE_FENCING_TAG, HANDOVER_PENDING_TAG, SESSION_TIMEOUT_TAG, STALLED_DISK_TAG, STAY_DEMOTED_TAG,
+    CONSENT_TAG, FORCE_FENCING_TAG, HANDOVER_PENDING_TAG, SESSION_TIMEOUT_TAG, STALLED_DISK_TAG, STAY_DEMOTED_TAG,
+    WITHDRAWAL_TAG,
 };
 use klamm_types::{BrokerEpoch, ErrorCode, NodeId, Offset, Timestamp, Uuid};
 
@@ -37,7 +39,7 @@ impl Controller {
         request: BrokerHeartbeatRequest,
     ) -> Decision {
         let failover = self.choose_remedy(now, context, &request);
-        let (records, response) = match self.try_heartbeat(now, &request, failover.map(|(remedy, _)| remedy)) {
+        let (mut records, mut response) = match self.try_heartbeat(now, &request, failover.map(|(remedy, _)| remedy)) {
             Ok((records, response, next)) => {
                 if next == BrokerState::ControlledShutdown {
                     let count = i64::try_from(records.len()).unwrap_or(i64::MAX);
@@ -55,8 +57,17 @@ impl Controller {
                 (Vec::new(), rejected)
             }
         };
+        let failover = failover.filter(|_| !records.is_empty());
+        if response.error_code == 0 && has_field(&request, WITHDRAWAL_TAG) {
+            let offset = context.next_offset + records.len() as i64;
+            records.push(MetadataRecord::NoOp(NoOpRecord::default()));
+            let confirmation = offset.0.to_be_bytes().to_vec();
+            response
+                .unknown_tagged_fields
+                .push((WITHDRAWAL_TAG, confirmation.into()));
+        }
         let mut decision = Decision::new(records, ControllerResponse::BrokerHeartbeat(response));
-        if let Some((remedy, symptom)) = failover.filter(|_| !decision.records.is_empty()) {
+        if let Some((remedy, symptom)) = failover {
             let broker = NodeId(request.broker_id);
             self.sessions.arbiter.open_incident(now, broker, symptom);
             decision.events.push(ControllerEvent::EarlyFailover {
@@ -130,8 +141,7 @@ impl Controller {
             should_shut_down: next == BrokerState::ShutdownNow,
             ..Default::default()
         };
-        let mut fields = request.unknown_tagged_fields.iter();
-        if fields.any(|(tag, _)| *tag == SESSION_TIMEOUT_TAG) {
+        if has_field(request, SESSION_TIMEOUT_TAG) {
             let timeout = self.config.session_timeout_ms.to_be_bytes().to_vec();
             response
                 .unknown_tagged_fields
@@ -243,16 +253,20 @@ impl Controller {
 
 /// Reads the self-healing fields that do not depend on the broker's registration.
 pub(crate) fn read_symptoms(request: &BrokerHeartbeatRequest) -> Heartbeat {
-    let has_field = |wanted: u32| request.unknown_tagged_fields.iter().any(|(tag, _)| *tag == wanted);
     Heartbeat {
         broker: NodeId(request.broker_id),
         metadata_offset: Offset(request.current_metadata_offset),
         wants_fence: request.want_fence,
-        forces_fence: has_field(FORCE_FENCING_TAG),
-        is_demoted: has_field(STAY_DEMOTED_TAG),
-        has_stalled_disk: has_field(STALLED_DISK_TAG),
+        forces_fence: has_field(request, FORCE_FENCING_TAG),
+        is_demoted: has_field(request, STAY_DEMOTED_TAG),
+        has_stalled_disk: has_field(request, STALLED_DISK_TAG),
+        allows_early_failover: has_field(request, CONSENT_TAG),
         reports_directory_failure: false,
     }
+}
+
+fn has_field(request: &BrokerHeartbeatRequest, wanted: u32) -> bool {
+    request.unknown_tagged_fields.iter().any(|(tag, _)| *tag == wanted)
 }
 
 /// Updates a broker's cordoned directories. A broker reports `None` until it has caught up with the metadata.

@@ -85,7 +85,7 @@ pub enum Connectivity {
     Connected,
     /// The node has opened a further connection. After a power loss, its earlier ones still seem to be open.
     ConnectionAdded,
-    /// The node has closed its connections, so it has crashed or has given up its lease.
+    /// The node has closed its connections, because it has crashed or its requests have timed out.
     Disconnected,
     /// The node's connections were reset. A firewall may have done that without the node noticing.
     Reset,
@@ -95,7 +95,7 @@ pub enum Connectivity {
     Refused,
     /// The node runs Klamm and has sent a metadata fetch.
     Fetching,
-    /// The node runs Klamm and was the previous active controller.
+    /// The node was the previous active controller, and its broker has consented to early failover.
     Replaced,
 }
 

@@ -6,6 +6,8 @@
 //! broker turns out to be alive after it was fenced this way, its disconnects do not expire its session for a while.
 //! The session of a Klamm broker also expires early if the [`Arbiter`] finds the broker silent.
 //!
+//! Without the broker's consent to early failover, only a disconnect that proves a crash expires its session early.
+//!
 //! Sessions are not in the metadata log. A newly active controller gives every unfenced broker a full session timeout
 //! to send a heartbeat, and every fenced broker the same time to return before an unclean election replaces it.
 
@@ -28,8 +30,8 @@ pub(crate) struct BrokerSessions {
     timeout_ms: i64,
     /// `klamm.failure.detection.grace.ms`
     grace_ms: i64,
-    /// The time after which the lease of a broker without a connection has certainly expired.
-    lease_ms: i64,
+    /// `klamm.self.healing.silence.ms`
+    silence_ms: i64,
     /// The sessions, keyed by broker ID and epoch so that an older incarnation's heartbeats do not keep a newer incarnation
     /// alive.
     sessions: BTreeMap<(NodeId, BrokerEpoch), Session>,
@@ -96,7 +98,13 @@ impl Session {
         (self.is_disconnected, self.is_fenced_by_disconnect) = (false, false);
     }
 
-    fn on_connectivity_change(&mut self, now: Timestamp, connectivity: Connectivity, grace_ms: i64, is_fenced: bool) {
+    fn on_connectivity_change(
+        &mut self,
+        now: Timestamp,
+        connectivity: Connectivity,
+        grace_ms: Option<i64>,
+        is_fenced: bool,
+    ) {
         match connectivity {
             Connectivity::Fetching | Connectivity::Replaced | Connectivity::ConnectionAdded => {}
             // Keep `disconnect_expiry` until the next heartbeat, because it shows why the broker was fenced.
@@ -107,7 +115,10 @@ impl Session {
             Connectivity::Unreachable | Connectivity::Refused if self.has_sent_heartbeat => {}
             Connectivity::Disconnected | Connectivity::Reset | Connectivity::Unreachable | Connectivity::Refused => {
                 self.is_disconnected = true;
-                if !is_fenced && self.ignore_disconnects_until.is_none_or(|until| until <= now) {
+                if let Some(grace_ms) = grace_ms
+                    && !is_fenced
+                    && self.ignore_disconnects_until.is_none_or(|until| until <= now)
+                {
                     self.disconnect_expiry.get_or_insert(now.plus_ms(grace_ms));
                 }
             }
@@ -125,7 +136,7 @@ impl BrokerSessions {
                 .self_healing
                 .disconnect_grace
                 .map_or(config.session_timeout_ms, |grace| grace.as_millis() as i64),
-            lease_ms: config
+            silence_ms: config
                 .self_healing
                 .silence_timeout
                 .map_or(config.session_timeout_ms, |timeout| timeout.as_millis() as i64),
@@ -222,12 +233,14 @@ impl BrokerSessions {
                 self.arbiter.on_disconnect(broker.id)
             }
         }
+        let has_consent = self.arbiter.allows_early_failover(broker.id);
         let grace_ms = match change.connectivity {
             // Skip the failure detection grace period, because the voters already waited for that period before they
             // elected this controller.
-            Connectivity::Unreachable if self.grace_ms < self.timeout_ms => 0,
-            Connectivity::Reset | Connectivity::Refused => self.grace_ms.max(self.lease_ms),
-            _ => self.grace_ms,
+            Connectivity::Unreachable if self.grace_ms < self.timeout_ms => Some(0),
+            Connectivity::Reset | Connectivity::Refused => has_consent.then_some(self.grace_ms.max(self.silence_ms)),
+            Connectivity::Disconnected if !has_consent && self.arbiter.may_have_timed_out(now, broker.id) => None,
+            _ => Some(self.grace_ms),
         };
         if let Some(session) = self.sessions.get_mut(&(broker.id, broker.epoch)) {
             session.on_connectivity_change(now, change.connectivity, grace_ms, broker.is_fenced);

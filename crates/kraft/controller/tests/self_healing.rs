@@ -3,7 +3,7 @@
 
 use klamm_controller::Connectivity;
 use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
-use klamm_protocol::private_tags::{STALLED_DISK_TAG, STAY_DEMOTED_TAG};
+use klamm_protocol::private_tags::{STALLED_DISK_TAG, STAY_DEMOTED_TAG, WITHDRAWAL_TAG};
 
 use crate::cluster::{Cluster, directory};
 use crate::connections::{advance, is_fenced, report_connectivity};
@@ -51,17 +51,31 @@ fn a_silent_broker_is_fenced_early_unless_a_setting_prevents_it() {
     }
 }
 
+fn withdraw_consent(cluster: &mut Cluster, broker: i32) -> Vec<String> {
+    let request = BrokerHeartbeatRequest {
+        unknown_tagged_fields: vec![(WITHDRAWAL_TAG, Default::default())],
+        ..cluster.heartbeat_request(broker)
+    };
+    cluster.request(request).0
+}
+
 #[test]
-fn a_silent_broker_keeps_its_session_if_the_disk_of_a_successor_has_just_stalled() {
-    for (stalled, ms_before, is_fenced_early) in [(3, 0, false), (3, 4_000, false), (3, 6_000, true), (2, 0, true)] {
+fn a_broker_without_consent_is_fenced_early_only_after_a_crash() {
+    for (silence_ms, connectivity, is_fenced_early) in [
+        (0, Connectivity::Fetching, false),
+        (0, Connectivity::Reset, false),
+        (0, Connectivity::Disconnected, true),
+        (3_000, Connectivity::Disconnected, false),
+    ] {
         let mut cluster = start(&[1, 2, 3], "");
-        cluster.request(BrokerHeartbeatRequest {
-            unknown_tagged_fields: vec![(STALLED_DISK_TAG, Default::default())],
-            ..cluster.heartbeat_request(stalled)
-        });
-        run(&mut cluster, ms_before, &[1, 2, 3]);
-        run(&mut cluster, 8_500, &[1, 3]);
-        assert_eq!(is_fenced(&cluster, 2), is_fenced_early, "{stalled} {ms_before}");
+        assert!(withdraw_consent(&mut cluster, 2)[0].starts_with("NoOp"));
+        // An older heartbeat arrives late.
+        cluster.heartbeat(2);
+        run(&mut cluster, silence_ms, &[1, 3]);
+        report_connectivity(&mut cluster, 2, Connectivity::Fetching);
+        report_connectivity(&mut cluster, 2, connectivity);
+        run(&mut cluster, 8_500 - silence_ms, &[1, 3]);
+        assert_eq!(is_fenced(&cluster, 2), is_fenced_early, "{silence_ms} {connectivity:?}");
         run(&mut cluster, 1_000, &[1, 3]);
         assert!(is_fenced(&cluster, 2));
     }

@@ -7,7 +7,7 @@ use klamm_types::{BrokerEpoch, NodeId};
 
 use crate::PartitionKey;
 
-/// The state that a broker's heartbeats, health checks and lease reflect. The default is a healthy broker.
+/// The state that a broker's heartbeats and health checks reflect. The default is a healthy broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BrokerHealth {
     /// A disk or a thread hangs, so the broker requests to be fenced.
@@ -18,8 +18,6 @@ pub struct BrokerHealth {
     pub is_demoted: bool,
     /// The broker reaches no other node. That requests no fencing, because a heartbeat that arrives ends the isolation.
     pub is_isolated: bool,
-    /// Another broker keeps getting metadata that this one lacks, so the quorum works and may have replaced this broker.
-    pub is_left_behind: bool,
     /// A disk is stalled, so the broker may lack the newest `acks=1` records of the partitions that it follows.
     pub has_stalled_disk: bool,
 }

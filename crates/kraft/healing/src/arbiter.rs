@@ -2,8 +2,8 @@
 //! which broker may be fenced or demoted.
 //!
 //! Silence is measured in observed time, which advances only while this controller runs, commits its records and receives
-//! requests from most brokers. A starved or isolated controller therefore blames no broker. Silence does not count either while
-//! another broker's disk is stalled, because that broker would not do better.
+//! requests from most brokers. A starved or isolated controller therefore blames no broker. A broker that has not given its
+//! [consent](crate::FailoverConsent) to this controller keeps Kafka's timeouts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use klamm_metadata::ClusterImage;
 use klamm_types::{NodeId, Offset, Timestamp};
 
 use crate::backoff::Backoff;
-use crate::{Remedy, Symptom, outlier};
+use crate::{Remedy, STALL_PATIENCE, Symptom, outlier};
 
 /// The health of the current incarnation of each registered broker.
 #[derive(Clone, Debug)]
@@ -38,6 +38,8 @@ pub struct Heartbeat {
     pub is_demoted: bool,
     /// See [`crate::BrokerHealth::has_stalled_disk`].
     pub has_stalled_disk: bool,
+    /// See [`crate::FailoverConsent`].
+    pub allows_early_failover: bool,
     pub reports_directory_failure: bool,
 }
 
@@ -78,8 +80,11 @@ struct BrokerHistory {
     silences: u32,
     /// The last time at which the broker reported that its former followers cannot connect to it.
     unreachable_at: Option<Timestamp>,
-    /// The last time at which the broker reported a stalled disk.
-    disk_stalled_at: Option<Timestamp>,
+    allows_early_failover: bool,
+    /// The time of the last heartbeat without consent to early failover.
+    consent_withheld_at: Option<Timestamp>,
+    /// The last time at which the broker made contact after it had been unresponsive.
+    returned_at: Option<Timestamp>,
     /// The last time at which the registered process was certainly running.
     proven_at: Option<Timestamp>,
     /// Whether the node has opened no connection since its last heartbeat, so that its fetches come from the registered process.
@@ -98,6 +103,10 @@ impl BrokerHistory {
         if self.probation.incidents() == 1 {
             self.silences = 0;
         }
+    }
+
+    fn is_silence_monitored(&self) -> bool {
+        self.is_monitored && self.allows_early_failover
     }
 
     fn is_settling(&self, now: Timestamp) -> bool {
@@ -133,16 +142,8 @@ impl Arbiter {
             return;
         }
         let is_reliable = elapsed_ms <= OBSERVATION_GAP_MS_MAX && self.are_most_responsive(now, cluster);
-        let stalls = unfenced_ids(cluster).filter_map(|id| Some((id, self.brokers.get(&id)?.disk_stalled_at?)));
-        let stalls: Vec<_> = stalls
-            .filter(|(_, at)| now < at.plus_ms(CATCH_UP_MS + self.session_timeout_ms))
-            .collect();
-        for (id, health) in &mut self.brokers {
-            // A successor whose disk was stalled lacks `acks=1` records, which survive if the silent broker returns.
-            let has_stalled_peer = stalls
-                .iter()
-                .any(|(peer, at)| peer != id && health.contacted_at < Some(at.plus_ms(CATCH_UP_MS)));
-            if !is_reliable || has_stalled_peer {
+        for health in self.brokers.values_mut() {
+            if !is_reliable {
                 health.silence_ms = health.silence_ms.min(FETCH_INTERVAL_MS);
             } else if is_log_committed {
                 // A slow commit delays the response to a heartbeat, and therefore the next heartbeat.
@@ -196,10 +197,11 @@ impl Arbiter {
             && unfenced_ids(cluster).any(|id| id != broker && !is_proven(id))
     }
 
-    /// Starts monitoring the broker of the previous active controller, which may never contact this controller.
+    /// Starts monitoring the broker of the previous active controller, which has given its consent and may never contact this controller.
     pub fn on_replaced(&mut self, broker: NodeId) {
         let health = self.brokers.entry(broker).or_default();
         health.is_monitored = self.is_enabled;
+        health.allows_early_failover = true;
         health.silence_ms = FETCH_INTERVAL_MS;
     }
 
@@ -208,6 +210,7 @@ impl Arbiter {
         let is_ahead = |other: &BrokerHistory| other.heartbeat.is_some_and(|(_, reached)| reached > offset);
         let is_unreachable = self.is_enabled && heartbeat.is_demoted;
         let is_lagging = self.brokers.values().any(is_ahead);
+        let session_timeout_ms = self.session_timeout_ms;
         let health = self.record_contact(now, heartbeat.broker);
         health.proven_at = Some(now);
         health.has_proven_connections = true;
@@ -217,9 +220,12 @@ impl Arbiter {
         let is_stalled = health.is_monitored && is_lagging && advanced_since.is_none() && !heartbeat.wants_fence;
         health.stalled_since = is_stalled.then_some(health.stalled_since.unwrap_or(now));
         health.requests_fencing = heartbeat.wants_fence && (!is_fenced || health.has_open_incident);
-        if heartbeat.has_stalled_disk {
-            health.disk_stalled_at = Some(now);
+        if !heartbeat.allows_early_failover {
+            health.consent_withheld_at = Some(now);
         }
+        // A heartbeat that has timed out can arrive after a newer one.
+        health.allows_early_failover =
+            heartbeat.allows_early_failover && !is_within(health.consent_withheld_at, session_timeout_ms, now);
         if is_unreachable {
             health.unreachable_at = Some(now);
         }
@@ -230,6 +236,18 @@ impl Arbiter {
         if !is_fenced && (heartbeat.wants_fence || self.metadata_stall(heartbeat.broker).is_some()) {
             self.request_handover(now, heartbeat.broker);
         }
+    }
+
+    pub fn allows_early_failover(&self, broker: NodeId) -> bool {
+        self.brokers
+            .get(&broker)
+            .is_some_and(|health| health.allows_early_failover)
+    }
+
+    /// Returns whether the broker has recently been unresponsive, so that it may have closed its connections after request timeouts.
+    pub fn may_have_timed_out(&self, now: Timestamp, broker: NodeId) -> bool {
+        let returned_at = self.brokers.get(&broker).and_then(|health| health.returned_at);
+        !self.is_responsive(now, broker) || is_within(returned_at, LATE_CLOSE_MS, now)
     }
 
     /// Returns whether elections prefer other replicas, because the broker is unreachable or may lack the newest records.
@@ -301,7 +319,11 @@ impl Arbiter {
     }
 
     fn record_contact(&mut self, now: Timestamp, broker: NodeId) -> &mut BrokerHistory {
+        let was_responsive = self.is_responsive(now, broker);
         let health = self.brokers.entry(broker).or_default();
+        if !was_responsive && health.contacted_at.is_some() {
+            health.returned_at = Some(now);
+        }
         let was_silent = self.silence_timeout_ms.is_some_and(|ms| health.silence_ms >= ms);
         if was_silent && health.silences > 0 {
             health.probation.extend(to_duration(now));
@@ -311,9 +333,12 @@ impl Arbiter {
         health
     }
 
-    /// Returns the earliest time at which the broker can count as silent, or `None` if it is not monitored.
+    /// Returns the earliest time at which the broker can count as silent, or `None` if only its session timeout applies.
     pub fn silent_at(&self, broker: NodeId) -> Option<Timestamp> {
-        let health = self.brokers.get(&broker).filter(|health| health.is_monitored)?;
+        let health = self
+            .brokers
+            .get(&broker)
+            .filter(|health| health.is_silence_monitored())?;
         Some(match self.silence_timeout_ms? - health.silence_ms {
             ..=0 => self.observed_at,
             remaining_ms => self.observed_at.plus_ms(remaining_ms.max(RECHECK_MS_MIN)),
@@ -322,7 +347,10 @@ impl Arbiter {
 
     /// Returns the evidence if the broker is silent.
     fn silence(&self, broker: NodeId) -> Option<Symptom> {
-        let health = self.brokers.get(&broker).filter(|health| health.is_monitored)?;
+        let health = self
+            .brokers
+            .get(&broker)
+            .filter(|health| health.is_silence_monitored())?;
         let duration_ms = health.silence_ms;
         (duration_ms >= self.silence_timeout_ms?).then_some(Symptom::Silent { duration_ms })
     }
@@ -332,7 +360,12 @@ impl Arbiter {
         let health = self.brokers.get(&broker)?;
         let (reported_at, offset) = health.heartbeat?;
         let duration_ms = reported_at.0 - health.stalled_since?.0;
-        let is_overdue = duration_ms >= self.session_timeout_ms.max(METADATA_STALL_MS_MIN);
+        let minimum_ms = if health.allows_early_failover {
+            METADATA_STALL_MS_MIN
+        } else {
+            STALL_PATIENCE.as_millis() as i64
+        };
+        let is_overdue = duration_ms >= self.session_timeout_ms.max(minimum_ms);
         is_overdue.then_some(Symptom::StaleMetadata { offset, duration_ms })
     }
 
@@ -450,8 +483,8 @@ const HEARTBEAT_GAP_MS_MAX: i64 = 2_300;
 const HANDOVER_PROOF_MS: i64 = 3_500;
 /// A longer gap between two decisions shows that the controller was starved, because each metadata fetch is a decision.
 const OBSERVATION_GAP_MS_MAX: i64 = 1_000;
-/// The time that a follower may need after its last report of a stalled disk: one heartbeat interval, and then to catch up.
-const CATCH_UP_MS: i64 = 5_000;
+/// The time after its return in which a broker can still close a connection because of an earlier request timeout.
+const LATE_CLOSE_MS: i64 = 5_000;
 const RECHECK_MS_MIN: i64 = 50;
 const METADATA_PROGRESS_MS_MAX: i64 = 3_000;
 /// A short session timeout does not shorten the time that a broker needs to apply a large change.

@@ -14,10 +14,10 @@
 //! | The broker is silent, or its metadata is stuck. | The controller fences or demotes it. | `arbiter` |
 //!
 //! A broker cannot detect its own silence, and does not know whether other brokers are being healed. The active controller's
-//! [`Arbiter`] therefore handles the last row, and approves each request to be fenced. A [`LeaderLease`] computes for
-//! how long the arbiter cannot have replaced a broker.
+//! [`Arbiter`] therefore handles the last row, and approves each request to be fenced.
 //!
-//! Three rules apply to all remedies:
+//! Four rules apply to all remedies:
+//! - **A leader is replaced early only with its [`FailoverConsent`]**, because that loses its newest writes without `acks=all`.
 //! - **Only an outlier is healed** (`outlier`). If most brokers look the same, no other replica would do better.
 //! - **A pause is no evidence.** The healer's time is the number of its ticks, and the arbiter skips its own pauses.
 //! - **A fault that recurs is forgiven later** (`backoff`).
@@ -27,18 +27,18 @@
 mod action;
 mod arbiter;
 mod backoff;
+mod consent;
 mod healer;
 mod hung_replica;
-mod lease;
 mod observation;
 mod outlier;
 mod verdict;
 
 pub use action::{Action, BrokerHealth, DiskOrders, DiskState, Event, Query};
 pub use arbiter::{Arbiter, Dependence, Heartbeat};
+pub use consent::{Consent, FailoverConsent, STALL_PATIENCE};
 pub use healer::{Healer, TICK_INTERVAL};
 pub use hung_replica::{HungReplica, ReplicaRemedy, is_outlier_in_isr};
-pub use lease::{LeaderLease, LeaseInput};
 pub use observation::{
     DiskSample, FetchTiming, FollowerSample, LagSample, Observation, PartitionKey, PeerContact, PeerStatus, PlanResult,
     Progress, Software, TcpCounters, Tick,

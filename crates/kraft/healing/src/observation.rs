@@ -17,8 +17,10 @@ pub struct Tick {
     pub peers: BTreeMap<NodeId, bool>,
     /// Whether this broker has started, and reaches no active controller.
     pub has_lost_controller: bool,
-    /// Whether this broker has started, and its [lease](crate::LeaderLease::is_proven) is not proven.
-    pub lacks_lease: bool,
+    /// Whether this broker has started, and a blocked disk keeps it from storing new metadata.
+    pub has_stale_metadata: bool,
+    /// See [`crate::FailoverConsent`].
+    pub allows_early_failover: bool,
     /// The longer of this broker's and the controller's `broker.session.timeout.ms`.
     pub session_timeout: Duration,
     /// One sample per log directory, always in the same order.
@@ -61,6 +63,7 @@ pub struct FetchTiming {
     pub overdue: Duration,
     /// Whether a recent fetch was as late as after a TCP retransmission.
     pub was_late: bool,
+    /// The measured round-trip time, or the longest possible one until a measurement exists.
     pub round_trip: Duration,
 }
 
@@ -88,8 +91,6 @@ pub enum Observation {
         best: Option<PeerContact>,
         /// Whether a broker with newer metadata lists this one as fenced.
         is_fenced: bool,
-        /// The highest metadata offset that another broker has applied, if this one has not even stored it.
-        newer_offset: Option<Offset>,
     },
 }
 

@@ -38,7 +38,6 @@ use crate::status::QuorumStatus;
 pub struct ControllerHandle {
     calls: mpsc::Sender<Call>,
     clock: Arc<dyn Clock>,
-    klamm_leader: Arc<Mutex<LeaderAndEpoch>>,
     elections_deadline: Arc<Mutex<Option<Monotonic>>>,
 }
 
@@ -89,9 +88,8 @@ struct Driver {
     calls: mpsc::Receiver<Call>,
     own_calls: mpsc::WeakSender<Call>,
     active: Option<ActiveState>,
-    /// The last other leader that this node has followed, and the last leader that is known to run Klamm.
+    /// The last other leader that this node has followed.
     predecessor: LeaderAndEpoch,
-    klamm_leader: Arc<Mutex<LeaderAndEpoch>>,
     /// The hold (a pause for a voter change) that the controller has acknowledged. No requests are processed while it is
     /// set.
     hold: Option<u64>,
@@ -153,7 +151,6 @@ impl ControllerHandle {
             own_calls: calls_in.downgrade(),
             active: None,
             predecessor: LeaderAndEpoch::default(),
-            klamm_leader: Arc::default(),
             hold: None,
             committed: Offset::ZERO,
             registration_log: RegistrationLog::default(),
@@ -163,7 +160,6 @@ impl ControllerHandle {
             elections_deadline: Arc::default(),
             unclean_elections: io.metrics.counter(&UNCLEAN_ELECTIONS, Vec::new()),
         };
-        let klamm_leader = driver.klamm_leader.clone();
         let elections_deadline = driver.elections_deadline.clone();
         let own_thread = thread.clone();
         thread.spawn(0, TaskKind::Controller, |scope| async move {
@@ -173,7 +169,6 @@ impl ControllerHandle {
         });
         Ok(Self {
             calls: calls_in,
-            klamm_leader,
             elections_deadline,
             clock: io.clock.clone(),
         })
@@ -206,11 +201,6 @@ impl ControllerHandle {
     pub fn election_wait(&self) -> Option<Duration> {
         let deadline = (*self.elections_deadline.lock())?;
         Some(deadline.since(self.clock.monotonic()))
-    }
-
-    /// Reports that the leader of an epoch runs Klamm, so that its successor can detect the silence of its broker.
-    pub fn report_klamm_leader(&self, leader: LeaderAndEpoch) {
-        *self.klamm_leader.lock() = leader;
     }
 
     /// Reports a change in a node's connections. If the queue is full the report is dropped, and the controller relies
@@ -371,8 +361,8 @@ impl Driver {
         let call = ControllerCall::Activate(self.activation.clone());
         self.decide_internal(call)?;
         let predecessor = std::mem::take(&mut self.predecessor);
-        let runs_klamm = predecessor == *self.klamm_leader.lock();
-        if let Some(node) = predecessor.leader.filter(|_| runs_klamm) {
+        let has_consent = status.combined_consent.is_given_by(predecessor);
+        if let Some(node) = predecessor.leader.filter(|_| has_consent) {
             let connectivity = Connectivity::Replaced;
             let change = ConnectivityChange { node, connectivity };
             self.decide_internal(ControllerCall::ConnectivityChange(change))?;

@@ -1,6 +1,6 @@
 //! Distinguishes a combined node that has crashed from one that a firewall rejects.
 //!
-//! The broker of the latter sees no broken connection, so it keeps its lease and must not be fenced before that expires.
+//! The broker of the latter sees no broken connection, and still serves its clients.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -12,6 +12,7 @@
 
 mod bootstrap;
 mod change_log;
+mod combined_consent;
 mod config;
 mod controller;
 mod crash_check;
@@ -39,6 +40,7 @@ mod wire;
 
 pub use bootstrap::BootstrapMetadata;
 pub use change_log::ChangeLog;
+pub use combined_consent::CombinedConsent;
 pub use config::QuorumConfig;
 pub use controller::{ControllerError, ControllerHandle};
 pub use crash_check::CloseTimes;

@@ -23,6 +23,7 @@ use crate::error::QuorumError;
 use crate::leader_check::{LeaderCheckError, check_leader};
 use crate::metadata_log::MetadataLog;
 use crate::metrics::channel_counters;
+use crate::status::QuorumStatus;
 use crate::wire::{self, Sender};
 
 pub(crate) struct Peers {
@@ -82,7 +83,7 @@ impl Peers {
         scope: &Tasks,
         config: &QuorumConfig,
         log: Arc<Mutex<MetadataLog>>,
-        close_times: CloseTimes,
+        status: &QuorumStatus,
     ) -> (Self, mpsc::Receiver<PeerResponse>) {
         let (responses_in, responses) = mpsc::channel(RESPONSES_MAX);
         io.metrics.queue("quorum-responses", &responses_in);
@@ -103,10 +104,11 @@ impl Peers {
             sender: Sender {
                 cluster_id: raft.cluster_id.clone(),
                 listener: raft.listener.clone(),
+                combined_consent: status.combined_consent.clone(),
             },
             log,
             rejection_log: LogRateLimiter::new(),
-            close_times,
+            close_times: status.close_times.clone(),
         };
         let peers = Self {
             scope: scope.clone(),

@@ -7,7 +7,7 @@ use klamm_io::Monotonic;
 use klamm_raft::{Endpoint, KRaftVersion, LeaderAndEpoch, OffsetAndEpoch, ReplicaProgress, Voter, VoterSet};
 use klamm_types::{NodeId, Offset};
 
-use crate::CloseTimes;
+use crate::{CloseTimes, CombinedConsent};
 
 /// The current state of the quorum.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -38,6 +38,7 @@ pub struct QuorumStatus {
     /// The nodes that have refused a connection in this epoch, which shows that no process is listening at their address.
     pub unreachable: Arc<BTreeSet<NodeId>>,
     pub close_times: CloseTimes,
+    pub combined_consent: CombinedConsent,
     /// The most recent error from contacting another node. It is set only while no leader is known.
     pub last_peer_error: Option<Arc<str>>,
     /// The ID of the current hold, which is set while a voter change waits to be written. The controller must acknowledge

@@ -29,6 +29,10 @@ private_tags! {
         LOG_QUERY_TAG = 0x4b60;
         /// An empty field of the response: the requested handover waits for proof that the other brokers are running.
         HANDOVER_PENDING_TAG = 0x4b61;
+        /// An empty field by which a broker that takes only `acks=all` writes consents to early failover.
+        CONSENT_TAG = 0x4b70;
+        /// An empty field by which a broker withdraws that consent. The response has the offset of the confirming record, as an INT64.
+        WITHDRAWAL_TAG = 0x4b71;
     }
     DescribeLogDirs {
         BROKER_ACTIVITY_TAG = 0x4b4c;
@@ -52,6 +56,8 @@ private_tags! {
     Fetch {
         /// Reserved: release 0.4.0 sends the leader epoch of the last unclean election to followers in this field.
         UNCLEAN_EPOCH_TAG = 0x4b65;
+        /// An empty field of the quorum leader's response: the broker in its process consents to early failover.
+        COMBINED_CONSENT_TAG = 0x4b70;
     }
     ListOffsets {
         /// An empty field of a requested partition. The partition's response then has a summary of the replica's log.

@@ -12,7 +12,7 @@ use super::memory_limit::{self, StalledProducers};
 use crate::node::{DiskFreeze, Implementation};
 use crate::replication::cluster::ReplicatedCluster;
 use crate::replication::experiments::bulk_load::{BulkLoad, BulkResults};
-use crate::replication::experiments::delay::DelayedLink;
+use crate::replication::experiments::delay::{DelayedLink, move_away};
 use crate::replication::experiments::injector::{Injector, next_node};
 use crate::replication::experiments::saturation;
 use crate::replication::experiments::workers::Workers;
@@ -25,8 +25,6 @@ const SATURATION_TIME: Duration = Duration::from_secs(20);
 const SHORT_PAUSE: Duration = Duration::from_millis(700);
 const SHORT_PAUSE_COUNT: usize = 15;
 const SHORT_PAUSE_INTERVAL: Duration = Duration::from_millis(200);
-const LONG_PAUSE: Duration = Duration::from_secs(5);
-const ONE_WAY_DELAY: Duration = Duration::from_millis(150);
 /// The time with a distant replica, which exceeds the default `replica.lag.time.max.ms`.
 const DISTANCE_TIME: Duration = Duration::from_secs(35);
 /// The time in which stalled producers send their half requests, and the time for which they then stay connected.
@@ -70,12 +68,7 @@ impl Injection {
         } else if hiccup == Hiccup::Elections {
             leader_moves::assign_partitions(cluster, partitions, victim)?;
         } else if hiccup == Hiccup::DistantReplica {
-            // The node restarts at its distance, because a delay that rises on established connections is a different fault.
-            cluster.node_mut(victim)?.stop()?;
-            for peer in [next_node(victim), next_node(next_node(victim))] {
-                delayed_links.push(DelayedLink::create(&injector.network, victim, peer, ONE_WAY_DELAY)?);
-            }
-            cluster.node_mut(victim)?.start()?;
+            delayed_links = move_away(injector, victim)?;
         }
         Ok(Self {
             hiccup,
@@ -104,7 +97,7 @@ impl Injection {
                 incident
             }
             Hiccup::ShortPauses => pause_under_load(cluster, victim)?,
-            Hiccup::LongPause => pause(cluster, victim, LONG_PAUSE)?,
+            Hiccup::Pause(length) => pause(cluster, victim, length)?,
             Hiccup::DistantReplica => Incident::wait(DISTANCE_TIME),
             Hiccup::StalledProducers => stall_producers(cluster, victim)?,
             Hiccup::Elections => {

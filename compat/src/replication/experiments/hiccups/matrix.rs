@@ -5,27 +5,31 @@ use std::time::Duration;
 
 use self::Disks::{AllData, VictimData, VictimDataAndMetadata};
 use self::Hiccup::{
-    DistantReplica, Elections, Freeze, FreezeAndKill, LongPause, RollingRestarts, SaturatedDisk, ShortPauses,
+    DistantReplica, Elections, Freeze, FreezeAndKill, Pause, RollingRestarts, SaturatedDisk, ShortPauses,
     StalledProducers,
 };
 use self::Layout::{OneNode, ThreeNodes};
 
 /// All cells. A cell that restarts a node comes last, because the cells of a layout can share a cluster.
-pub(super) const CELLS: [Cell; 19] = [
+pub(super) const CELLS: [Cell; 23] = [
     Cell::new(OneNode, Freeze(VictimData, SHORT_FREEZE)),
     Cell::new(OneNode, Freeze(VictimData, LONG_FREEZE)),
     Cell::new(OneNode, Freeze(VictimDataAndMetadata, SHORT_FREEZE)),
     Cell::new(OneNode, SaturatedDisk),
     Cell::new(OneNode, ShortPauses),
-    Cell::new(OneNode, LongPause),
+    Cell::new(OneNode, Pause(seconds(5))),
     Cell::new(OneNode, StalledProducers),
     Cell::new(ThreeNodes, Freeze(VictimData, SHORT_FREEZE)),
-    Cell::new(ThreeNodes, Freeze(VictimData, LONG_FREEZE)),
+    Cell::new(ThreeNodes, Freeze(VictimData, seconds(7))),
+    Cell::new(ThreeNodes, Freeze(VictimData, seconds(20))),
+    Cell::new(ThreeNodes, Freeze(VictimDataAndMetadata, seconds(20))),
     Cell::new(ThreeNodes, Freeze(AllData, SHORT_FREEZE)),
     Cell::new(ThreeNodes, Freeze(AllData, LONG_FREEZE)),
     Cell::new(ThreeNodes, SaturatedDisk),
     Cell::new(ThreeNodes, ShortPauses),
-    Cell::new(ThreeNodes, LongPause),
+    Cell::new(ThreeNodes, Pause(seconds(3))),
+    Cell::new(ThreeNodes, Pause(seconds(5))),
+    Cell::new(ThreeNodes, Pause(seconds(8))),
     Cell::new(ThreeNodes, StalledProducers),
     Cell::new(ThreeNodes, Elections),
     Cell::new(ThreeNodes, DistantReplica),
@@ -37,7 +41,7 @@ pub(super) const CELLS: [Cell; 19] = [
 pub(super) const SHORT_CELLS: [Cell; 6] = [
     Cell::new(OneNode, Freeze(VictimDataAndMetadata, SHORT_FREEZE)),
     Cell::new(OneNode, ShortPauses),
-    Cell::new(ThreeNodes, LongPause),
+    Cell::new(ThreeNodes, Pause(seconds(5))),
     Cell::new(ThreeNodes, Elections),
     Cell::new(ThreeNodes, RollingRestarts),
     Cell::new(ThreeNodes, FreezeAndKill),
@@ -66,8 +70,8 @@ pub(super) enum Hiccup {
     SaturatedDisk,
     /// The victim is repeatedly stopped for 0.7 s while it handles bulk load.
     ShortPauses,
-    /// The victim is stopped for 5 s.
-    LongPause,
+    /// The victim is stopped once for this time.
+    Pause(Duration),
     /// A round trip between the victim and the other nodes takes 300 ms.
     DistantReplica,
     /// The nodes have a memory limit, and many connections to the victim stall in the middle of a large request.
@@ -107,8 +111,10 @@ impl Cell {
     pub(super) fn permitted_reaction(self) -> Reaction {
         match (self.layout, self.hiccup) {
             (OneNode, _) | (_, Freeze(AllData, _) | DistantReplica | StalledProducers) => Reaction::Wait,
-            (_, Freeze(_, SHORT_FREEZE) | SaturatedDisk | ShortPauses) => Reaction::ShrinkIsr,
-            (_, Freeze(..) | FreezeAndKill | LongPause) => Reaction::ReplaceLeader,
+            // The session can expire, because the last heartbeat is up to 2 s older than the pause.
+            (_, Pause(length)) if length >= seconds(7) => Reaction::ReplaceLeader,
+            (_, Freeze(..) | Pause(_) | SaturatedDisk | ShortPauses) => Reaction::ShrinkIsr,
+            (_, FreezeAndKill) => Reaction::ReplaceLeader,
             (_, Elections | RollingRestarts) => Reaction::ReplaceAll,
         }
     }
@@ -156,7 +162,7 @@ impl fmt::Display for Cell {
             FreezeAndKill => f.write_str("freeze-and-kill"),
             SaturatedDisk => f.write_str("saturated-disk"),
             ShortPauses => f.write_str("short-pauses"),
-            LongPause => f.write_str("long-pause"),
+            Pause(length) => write!(f, "pause-{length:?}"),
             DistantReplica => f.write_str("distant-replica"),
             StalledProducers => f.write_str("stalled-producers"),
             Elections => f.write_str("elections"),
@@ -165,5 +171,9 @@ impl fmt::Display for Cell {
     }
 }
 
-const SHORT_FREEZE: Duration = Duration::from_secs(2);
-const LONG_FREEZE: Duration = Duration::from_secs(8);
+const fn seconds(count: u64) -> Duration {
+    Duration::from_secs(count)
+}
+
+const SHORT_FREEZE: Duration = seconds(2);
+const LONG_FREEZE: Duration = seconds(8);

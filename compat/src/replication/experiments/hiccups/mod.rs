@@ -11,7 +11,6 @@ mod leader_moves;
 mod matrix;
 mod memory_limit;
 mod outcome;
-mod partition_changes;
 mod producers;
 mod recorded;
 
@@ -28,7 +27,7 @@ use self::matrix::{CELLS, Cell, Hiccup, Layout, SHORT_CELLS};
 use self::outcome::{Copies, Location, Outcome};
 use self::producers::{Delivery, FAST_LOAD, Producers, Record, STEADY_LOAD};
 use super::injector::{Injector, preferred_replicas};
-use super::{Experiment, bulk_load, spawn_with, value_name};
+use super::{Experiment, bulk_load, partition_changes, spawn_with, value_name};
 use crate::case::CaseContext;
 use crate::node::Implementation::{self, Kafka, Klamm};
 use crate::replication::cluster::ReplicatedCluster;

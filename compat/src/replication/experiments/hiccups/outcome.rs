@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use super::injection::Incident;
 use super::matrix::{Cell, Hiccup, Reaction};
-use super::partition_changes::PartitionChange;
 use super::producers::{Acks, Delivery, Record};
+use crate::replication::experiments::partition_changes::PartitionChange;
 
 pub(super) struct Outcome {
     pub(super) cell: Cell,
@@ -140,6 +140,12 @@ impl Outcome {
         if self.has_leader_change() && permitted < Reaction::ReplaceLeader {
             violations.push("a leader changed, although the fault does not justify it".to_owned());
         }
+        let is_before_expiry = |change: &PartitionChange| {
+            change.is_leader_change && change.time < self.incident.period.start + SESSION_LEFT_MIN
+        };
+        if matches!(self.cell.hiccup, Hiccup::Pause(_)) && self.changes.iter().any(is_before_expiry) {
+            violations.push("a paused leader was replaced before its session could have expired".to_owned());
+        }
         let mut removed = self.out_of_sync();
         if permitted >= Reaction::ShrinkIsr {
             removed.remove(&self.victim);
@@ -216,15 +222,18 @@ impl Outcome {
 
     /// Returns whether a leader change may cause the anomaly.
     ///
-    /// A new leader can lack an `acks=1` record that was sent before the fault took effect. Any later record can only have been
-    /// acknowledged by the new leader, or by the old one after its fault, so it must be stored.
+    /// A new leader can lack the `acks=1` records that the old one acknowledged before it learned of its replacement.
     fn is_cost_of_failover(&self, record: &Record, anomaly: Anomaly) -> bool {
         let moves_partition =
             |change: &PartitionChange| change.is_leader_change && change.partition == record.partition;
         match (anomaly, record.client.acks) {
             (Anomaly::Failed, _) | (Anomaly::Lost, Acks::None) => true,
             (Anomaly::Lost, Acks::Leader) => {
-                record.sent_at < self.incident.period.start && self.changes.iter().any(moves_partition)
+                let served_until = match self.cell.hiccup {
+                    Hiccup::FreezeAndKill => self.incident.period.start,
+                    _ => self.incident.period.end + RESUME_TIME_MAX,
+                };
+                record.sent_at < served_until && self.changes.iter().any(moves_partition)
             }
             (Anomaly::Lost, Acks::All | Acks::AllIdempotent) => false,
             (Anomaly::Duplicated, acks) => acks != Acks::AllIdempotent,
@@ -291,6 +300,10 @@ const SEPARATOR: &str = "; ";
 const KAFKA_COUNT_FACTOR: usize = 3;
 /// The tolerated count of an anomaly that is so rare that Apache Kafka's recorded run can lack it.
 const TOLERATED_COUNT_MIN: usize = 10;
+/// The time in which a resumed leader learns of its replacement.
+const RESUME_TIME_MAX: Duration = Duration::from_secs(1);
+/// The session timeout, less one heartbeat interval and the time to stop a process.
+const SESSION_LEFT_MIN: Duration = Duration::from_millis(6500);
 const KILL_TIME_MAX: Duration = Duration::from_secs(3);
 
 #[cfg(test)]
@@ -308,7 +321,7 @@ mod tests {
         let origin = Instant::now();
         let at = |seconds| origin + Duration::from_secs(seconds);
         let changes = change.map(|(is_leader_change, node)| PartitionChange {
-            time: at(FAULT_START_S + 2),
+            time: at(FAULT_START_S + 7),
             partition: 0,
             is_leader_change,
             out_of_sync: vec![node],
@@ -346,16 +359,16 @@ mod tests {
     fn only_justified_changes_and_anomalies_pass() {
         let failover = Some((true, VICTIM));
         for (cell, change, client, sent_s, copies, expected) in [
-            ("long-pause", None, "kafka-go", 11, 1, true),
-            ("long-pause", None, "kafka-go", 11, 0, false),
-            ("long-pause", None, "sarama", 11, 2, false),
-            ("long-pause", failover, "kafka-go", 11, 0, true),
-            ("long-pause", failover, "sarama", 9, 0, true),
-            ("long-pause", failover, "sarama", 11, 0, false),
-            ("long-pause", failover, "sarama", 11, 2, true),
-            ("long-pause", failover, "librdkafka", 9, 0, false),
-            ("long-pause", failover, "java", 11, 2, false),
-            ("long-pause", Some((true, 2)), "java", 11, 1, false),
+            ("pause-8s", None, "kafka-go", 11, 1, true),
+            ("pause-8s", None, "kafka-go", 11, 0, false),
+            ("pause-8s", None, "sarama", 11, 2, false),
+            ("pause-8s", failover, "kafka-go", 11, 0, true),
+            ("pause-8s", failover, "sarama", 11, 0, true),
+            ("pause-5s", failover, "java", 11, 1, false),
+            ("pause-8s", failover, "sarama", 11, 2, true),
+            ("pause-8s", failover, "librdkafka", 9, 0, false),
+            ("pause-8s", failover, "java", 11, 2, false),
+            ("pause-8s", Some((true, 2)), "java", 11, 1, false),
             ("short-pauses", failover, "java", 11, 1, false),
             ("short-pauses", Some((false, VICTIM)), "java", 11, 1, true),
             ("distant-replica", Some((false, VICTIM)), "java", 11, 1, false),
@@ -378,7 +391,7 @@ mod tests {
 
     #[test]
     fn an_anomaly_passes_if_kafka_shows_it_for_the_same_client() {
-        let duplicate = |client| outcome("long-pause", None, client, 11, 2);
+        let duplicate = |client| outcome("pause-8s", None, client, 11, 2);
         let kafka = duplicate("sarama").summary();
         assert_eq!(kafka, format!("{CLEAN}; min-isr-1 sarama duplicated 1"));
         assert!(duplicate("sarama").violations(&kafka).is_empty());

@@ -79,11 +79,13 @@ impl Driver {
         let cluster = &published.image.cluster;
         let peers = cluster.brokers.values().filter(|broker| broker.id != own_id);
         let has_started = self.lifecycle.status().state >= BrokerState::Running;
+        let quorum = self.shared.quorum.status();
         Tick {
             is_active: has_started && cluster.is_active(own_id),
             peers: peers.map(|broker| (broker.id, broker.is_active())).collect(),
-            has_lost_controller: has_started && has_lost_controller(&self.shared.quorum.status()),
-            lacks_lease: has_started && self.lifecycle.session().is_lease_unproven(),
+            has_lost_controller: has_started && has_lost_controller(&quorum),
+            has_stale_metadata: has_started && quorum.stale_since().is_some(),
+            allows_early_failover: self.lifecycle.session().early_failover().is_allowed(),
             session_timeout: self.lifecycle.session().longest_timeout(),
             disks: self
                 .replicas
@@ -137,7 +139,7 @@ impl Driver {
     }
 }
 
-/// A blocked metadata disk does not count, because it is no fault of the network. It ends the lease instead.
+/// A blocked metadata disk does not count, because it is no fault of the network.
 fn has_lost_controller(quorum: &QuorumStatus) -> bool {
     !quorum.has_controller() && quorum.disk_blocked_since.is_none()
 }

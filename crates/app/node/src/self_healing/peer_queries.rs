@@ -77,7 +77,6 @@ impl PeerQueries {
             best,
             // A broker with a full metadata disk has requested its fencing and resigned, and operators must be able to query it.
             is_fenced: self.fencing.is_fenced() && !status.has_disk_shortage,
-            newer_offset: Some(self.fencing.peer_offset()).filter(|offset| *offset >= status.end.offset),
         }
     }
 

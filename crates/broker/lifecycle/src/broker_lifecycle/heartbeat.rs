@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
+use klamm_healing::{Consent, STALL_PATIENCE};
 use klamm_metadata::{LogQuery, LogReport};
 use klamm_protocol::UnknownTaggedFields;
 use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use klamm_protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 use klamm_protocol::private_tags::{
-    FORCE_FENCING_TAG, HANDOVER_PENDING_TAG, SESSION_TIMEOUT_TAG, STALLED_DISK_TAG, STAY_DEMOTED_TAG,
+    CONSENT_TAG, FORCE_FENCING_TAG, HANDOVER_PENDING_TAG, SESSION_TIMEOUT_TAG, STALLED_DISK_TAG, STAY_DEMOTED_TAG,
+    WITHDRAWAL_TAG,
 };
-use klamm_types::{BrokerEpoch, Uuid};
+use klamm_types::{BrokerEpoch, Offset, Uuid};
 use tracing::warn;
 
 use super::{BrokerState, Lifecycle, TARGET};
@@ -33,6 +35,11 @@ impl Lifecycle {
             unknown_tagged_fields.push((STALLED_DISK_TAG, Default::default()));
         }
         unknown_tagged_fields.push(LogReport::to_tagged_field(&self.config.log_mailbox.take_reports()));
+        match self.config.session.early_failover().start_heartbeat() {
+            Consent::Given => unknown_tagged_fields.push((CONSENT_TAG, Default::default())),
+            Consent::Withdrawing => unknown_tagged_fields.push((WITHDRAWAL_TAG, Default::default())),
+            Consent::Withdrawn => {}
+        }
         BrokerHeartbeatRequest {
             broker_id: self.config.node_id.0,
             broker_epoch: epoch.0,
@@ -48,9 +55,12 @@ impl Lifecycle {
     /// Applies the fields that a Klamm controller adds to its response.
     pub(super) fn read_tagged_fields(&mut self, response: &BrokerHeartbeatResponse) {
         let fields = &response.unknown_tagged_fields;
-        if let Some(timeout_ms) = read_session_timeout_ms(response) {
-            self.config.session.set_controller_timeout_ms(timeout_ms);
+        let session = &self.config.session;
+        if let Some(timeout_ms) = read_i64(fields, SESSION_TIMEOUT_TAG).and_then(|ms| u64::try_from(ms).ok()) {
+            session.set_controller_timeout_ms(timeout_ms);
         }
+        let confirmation = read_i64(fields, WITHDRAWAL_TAG).map(Offset);
+        session.early_failover().finish_heartbeat(confirmation);
         self.config.log_mailbox.set_queries(LogQuery::read_all(fields));
         self.is_handover_pending = fields.iter().any(|(tag, _)| *tag == HANDOVER_PENDING_TAG);
     }
@@ -93,12 +103,19 @@ impl Lifecycle {
         (has_caught_up && self.supports_cordoned_directories).then(|| (self.cordoned_directories)())
     }
 
-    /// Returns whether this broker has received no metadata for a whole session timeout. A broker with stale metadata could
+    /// Returns whether this broker has received no metadata for at least a session timeout. A broker with stale metadata could
     /// be elected as a partition leader without noticing.
     fn has_stale_metadata(&self) -> bool {
         let now = self.io.clock.monotonic();
         let since = self.channel.metadata_stalled_since();
-        let is_stale = since.is_some_and(|since| now.since(since) >= self.config.session.timeout());
+        let session = &self.config.session;
+        // A Kafka broker exits if its disk is full, and waits if it is stalled.
+        let timeout = if self.channel.has_disk_shortage() || session.early_failover().is_allowed() {
+            session.timeout()
+        } else {
+            session.timeout().max(STALL_PATIENCE)
+        };
+        let is_stale = since.is_some_and(|since| now.since(since) >= timeout);
         if is_stale && self.stale_metadata_warnings.is_due(now) {
             warn!(
                 target: TARGET,
@@ -109,11 +126,9 @@ impl Lifecycle {
     }
 }
 
-/// Returns the controller's session timeout, or `None` if the response has none.
-fn read_session_timeout_ms(response: &BrokerHeartbeatResponse) -> Option<u64> {
-    let mut fields = response.unknown_tagged_fields.iter();
-    let (_, field) = fields.find(|(tag, _)| *tag == SESSION_TIMEOUT_TAG)?;
-    u64::try_from(i64::from_be_bytes(*field.first_chunk::<8>()?)).ok()
+fn read_i64(fields: &UnknownTaggedFields, wanted: u32) -> Option<i64> {
+    let (_, field) = fields.iter().find(|(tag, _)| *tag == wanted)?;
+    Some(i64::from_be_bytes(*field.first_chunk()?))
 }
 
 /// Three times the default `metadata.max.idle.interval.ms`.

@@ -45,7 +45,7 @@ pub struct AppendResult {
     pub throttle_ms: u32,
     /// Whether the records are committed already.
     pub is_committed: bool,
-    /// Whether a leader with a lease may acknowledge the records with acks=1. See [`Partition::flush_of`].
+    /// Whether a confirmed leader may acknowledge the records with acks=1. See [`Partition::flush_of`].
     pub is_flushed: bool,
 }
 
@@ -60,12 +60,13 @@ pub enum Commit {
 
 /// Whether this broker may have been replaced as a leader without knowing it (decision 37).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lease {
-    Valid,
+pub enum LeaderStatus {
+    /// The broker knows of every early failover, and has withdrawn its consent to further ones.
+    Confirmed,
     /// The broker has asked the controller to elect other in-sync replicas.
     Relinquished,
-    /// The broker has been out of contact, so the controller may have elected any replica.
-    Expired,
+    /// The controller may have elected any replica early.
+    Unconfirmed,
 }
 
 impl<'a> From<&'a mut [u8]> for Submission<'a> {
@@ -97,11 +98,11 @@ impl Partition {
     }
 
     /// Like [`Self::commit_of`], for a write that only has to reach the local disk. If this broker may have been replaced,
-    /// because it has no lease or has reported its disk as hung, the write must also reach every possible successor.
-    pub fn flush_of(&self, last_offset: Offset, leader_epoch: LeaderEpoch, lease: Lease) -> Commit {
+    /// because its leadership is unconfirmed or its disk is reported as hung, the write must also reach every possible successor.
+    pub fn flush_of(&self, last_offset: Offset, leader_epoch: LeaderEpoch, status: LeaderStatus) -> Commit {
         let state = self.state.lock();
         match state.check_led_since(leader_epoch) {
-            Ok(_) if state.may_acknowledge(last_offset, lease) => Commit::Done,
+            Ok(_) if state.may_acknowledge(last_offset, status) => Commit::Done,
             Ok(_) => Commit::Waiting,
             Err(error) => Commit::lost(&error),
         }
@@ -315,17 +316,19 @@ impl ReplicaState {
     }
 
     /// Returns whether a leader may acknowledge the records up to `last_offset` with acks=1.
-    fn may_acknowledge(&self, last_offset: Offset, lease: Lease) -> bool {
+    fn may_acknowledge(&self, last_offset: Offset, status: LeaderStatus) -> bool {
         let (Ok(leader), Some(log)) = (self.role.leader(), &self.log) else {
             return false;
         };
         let end = log.status().acknowledgeable_end;
-        let safe_end = match lease {
-            Lease::Valid if !self.disk.is_suspended() => Some(end),
+        let safe_end = match status {
+            LeaderStatus::Confirmed if !self.disk.is_suspended() => Some(end),
             // No follower can confirm the leadership, and a replica outside the ISR may have been elected.
-            Lease::Expired if leader.in_sync_count() == 1 && leader.replicas_count() > 1 => None,
+            LeaderStatus::Unconfirmed if leader.in_sync_count() == 1 && leader.replicas_count() > 1 => None,
             // Unlike the high watermark, the followers' end offset also advances while the ISR is below its minimum size.
-            Lease::Valid | Lease::Relinquished | Lease::Expired => leader.high_watermark(end),
+            LeaderStatus::Confirmed | LeaderStatus::Relinquished | LeaderStatus::Unconfirmed => {
+                leader.high_watermark(end)
+            }
         };
         safe_end > Some(last_offset)
     }
@@ -340,7 +343,7 @@ impl ReplicaState {
                     .log
                     .as_ref()
                     .is_some_and(|log| log.high_watermark() > info.last_offset),
-            is_flushed: is_leader && self.may_acknowledge(info.last_offset, Lease::Valid),
+            is_flushed: is_leader && self.may_acknowledge(info.last_offset, LeaderStatus::Confirmed),
             leader_epoch,
             info,
         }

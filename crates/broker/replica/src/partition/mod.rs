@@ -48,7 +48,7 @@ use parking_lot::Condvar;
 use crate::directories::disk::disk_guard::{DiskGuard, Writer};
 use crate::partition::waiting::{Event, Events, LazyWaitQueue, ParkGuard, WaitQueue, Wake};
 
-pub use append::{Append, AppendResult, Commit, Lease, Submission};
+pub use append::{Append, AppendResult, Commit, LeaderStatus, Submission};
 use disk_work::PartitionDiskWork;
 pub use error::PartitionError;
 pub use fetch_clock::{FetchClock, IdleFetch};

@@ -186,6 +186,7 @@ impl Cluster {
             broker_id: id,
             broker_epoch: self.epoch(id).0,
             current_metadata_offset: self.next_offset.0 - 1,
+            unknown_tagged_fields: vec![(klamm_protocol::private_tags::CONSENT_TAG, Default::default())],
             ..Default::default()
         }
     }

@@ -13,7 +13,7 @@ use super::context::{Context, Kind};
 use super::count_while;
 use crate::backoff::Backoff;
 use crate::outlier::is_outlier;
-use crate::{Action, DiskOrders, DiskSample, DiskState, Event, PeerStatus, PlanResult, Query};
+use crate::{Action, DiskOrders, DiskSample, DiskState, Event, PeerStatus, PlanResult, Query, STALL_PATIENCE};
 
 #[derive(Debug, Default)]
 pub(super) struct Hangs {
@@ -146,7 +146,12 @@ impl Disk {
 
 /// Returns the duration of a hang after which a disk is suspended.
 fn disk_timeout(context: &Context) -> Duration {
-    (context.tick.session_timeout / 2).max(DISK_TIMEOUT_MIN)
+    let minimum = if context.tick.allows_early_failover {
+        DISK_TIMEOUT_MIN
+    } else {
+        STALL_PATIENCE
+    };
+    (context.tick.session_timeout / 2).max(minimum)
 }
 
 const DISK_TIMEOUT_MIN: Duration = Duration::from_secs(4);

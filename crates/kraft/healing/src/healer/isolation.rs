@@ -6,13 +6,11 @@
 
 use std::time::Duration;
 
-use klamm_types::Offset;
-
 use super::context::{Context, Kind};
 use super::{TICK_INTERVAL, count_while};
 use crate::{Action, Event, PeerContact, Query};
 
-/// The findings since the broker last had both a lease and contact with the active controller.
+/// The findings since the broker last had both current metadata and contact with the active controller.
 #[derive(Debug, Default)]
 pub(super) struct Isolation {
     /// The time for which the broker has lacked either.
@@ -22,8 +20,6 @@ pub(super) struct Isolation {
     /// The time for which no other broker has responded.
     unanswered_for: Duration,
     is_isolated: bool,
-    is_left_behind: bool,
-    newer_offset: Option<Offset>,
     is_logged: bool,
 }
 
@@ -32,12 +28,8 @@ impl Isolation {
         self.is_isolated
     }
 
-    pub(super) fn is_left_behind(&self) -> bool {
-        self.is_left_behind
-    }
-
     pub(super) fn tick(&mut self, context: &mut Context) {
-        if !context.tick.has_lost_controller && !context.tick.lacks_lease {
+        if !context.tick.has_lost_controller && !context.tick.has_stale_metadata {
             *self = Self::default();
             return;
         }
@@ -49,20 +41,16 @@ impl Isolation {
         }
     }
 
-    pub(super) fn on_contact(
-        &mut self,
-        context: &mut Context,
-        best: Option<PeerContact>,
-        is_fenced: bool,
-        newer_offset: Option<Offset>,
-    ) {
+    pub(super) fn on_contact(&mut self, context: &mut Context, best: Option<PeerContact>, is_fenced: bool) {
         if self.doubted_for < DOUBT_TIMEOUT {
             return;
         }
-        // A peer can be a few records ahead when the quorum stops, so only a growing lead shows that the quorum works.
-        self.is_left_behind = std::mem::replace(&mut self.newer_offset, newer_offset) < newer_offset || is_fenced;
         // The other brokers' silence matters only once the controller has had the time to replace this one.
-        let timeout = context.config.silence_timeout.unwrap_or(context.tick.session_timeout);
+        let early_timeout = context
+            .config
+            .silence_timeout
+            .filter(|_| context.tick.allows_early_failover);
+        let timeout = early_timeout.unwrap_or(context.tick.session_timeout);
         let best = best.filter(|_| self.lost_for >= timeout);
         self.unanswered_for = match best {
             Some(PeerContact::Silent | PeerContact::Refused) => self.unanswered_for + Kind::Contact.interval(),

@@ -73,11 +73,7 @@ impl Healer {
                     .on_handover_check(context, &self.replication, &followers, controller);
             }
             Observation::Probes(results) => self.reachability.on_probes(context, &results),
-            Observation::Contact {
-                best,
-                is_fenced,
-                newer_offset,
-            } => self.isolation.on_contact(context, best, is_fenced, newer_offset),
+            Observation::Contact { best, is_fenced } => self.isolation.on_contact(context, best, is_fenced),
         }
         self.finish_step()
     }
@@ -88,7 +84,6 @@ impl Healer {
             is_handing_over: self.reachability.is_handing_over(),
             is_demoted: self.reachability.is_demoted(),
             is_isolated: self.isolation.is_isolated(),
-            is_left_behind: self.isolation.is_left_behind(),
             has_stalled_disk: self.context.tick.disks.iter().any(|disk| disk.is_stalled),
         }
     }

@@ -6,6 +6,8 @@
 //!     └─ startup, or no handover possible ─ Probing ─ two probes fail ────────────── Demoted ─ a probe succeeds ─ Reachable
 //! ```
 //! A demoted broker can still be elected, for example when another broker fails, and then hands over again.
+//!
+//! A broker that takes writes without `acks=all` never hands over, because its followers lack those writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -58,7 +60,7 @@ impl Reachability {
         match (self.phase, replication.unreached_followers()) {
             (Phase::Fenced { until }, _) if context.now >= until => self.phase = Phase::Demoted,
             (Phase::Fenced { .. }, _) | (Phase::Probing | Phase::Demoted, None) => {}
-            (_, Some(followers)) if context.heals_replication() => {
+            (_, Some(followers)) if context.heals_replication() && context.tick.allows_early_failover => {
                 context.query(Kind::Handover, |_| Query::Handover(followers.clone()));
             }
             (_, Some(followers)) => self.report(followers, replication),
@@ -124,7 +126,8 @@ impl Reachability {
     /// A response of the controller can be the first sign that a pause of the other nodes has ended, so a handover needs evidence
     /// that is newer than the response.
     fn confirm_handover(&mut self, context: &mut Context, replication: &Replication) {
-        let Some(followers) = replication.unreached_followers() else {
+        let unreached = replication.unreached_followers();
+        let Some(followers) = unreached.filter(|_| context.tick.allows_early_failover) else {
             self.hand_over_at = None;
             return;
         };

@@ -29,6 +29,8 @@ enum Fault {
     LeaderMoved,
     StaleMetadata,
     KafkaController,
+    /// The broker takes writes without `acks=all`.
+    NoConsent,
     NoController(PeerContact),
 }
 use Fault::*;
@@ -52,7 +54,7 @@ const CASES: &[Case] = &[
     ("leaders that move during a hang", &[(1, &[DiskHangs]), (1, &[DiskHangs, LeaderMoved]), (1, &[DiskHangs, Fenced])],
         "1 close some, 2 close some, 2 close all, 3 close all"),
     ("a hung metadata disk", &[(4, &[StaleMetadata]), (2, &[StaleMetadata, Fenced]), (1, &[])],
-        "2 +behind, 5 disconnect, 6 -behind"),
+        "5 disconnect"),
     ("a blocked thread", &[(12, &[ThreadBlocked]), (5, &[])], "9 +hung, 12 -hung"),
     ("a short stall", &[(5, &[Stalled(1)]), (10, &[])], ""),
     ("a stalled follower", &[(6, &[Stalled(1)])], "5 remove"),
@@ -69,11 +71,14 @@ const CASES: &[Case] = &[
     ("a wrong MTU", &[(20, &[LargePacketsLost(2)]), (5, &[])], "1 +handover, 1 +demoted, 20 -handover, 20 -demoted"),
     ("isolation", &[(6, &[NoController(PeerContact::Silent)]), (5, &[])],
         "2 disconnect, 2 +isolated, 5 disconnect, 6 -isolated"),
-    ("a quorum that stops while a peer is ahead", &[(20, &[StaleMetadata, NoController(PeerContact::Responsive)])],
-        "2 +behind, 5 -behind"),
     ("stopped peers", &[(25, &[NoController(PeerContact::Refused)])], "11 +isolated"),
     ("a replaced broker", &[(10, &[NoController(PeerContact::Responsive), Fenced]), (5, &[])],
-        "2 disconnect, 2 +behind, 5 disconnect, 8 disconnect, 10 -behind"),
+        "2 disconnect, 5 disconnect, 8 disconnect"),
+    ("a hung disk without consent", &[(32, &[DiskHangs, NoConsent])], "30 +suspended"),
+    ("a blocked thread without consent", &[(32, &[ThreadBlocked, NoConsent])], "30 +hung"),
+    ("a firewall without consent", &[(60, &[Firewall, NoConsent])], "5 +demoted"),
+    ("a stalled follower without consent", &[(6, &[Stalled(1), NoConsent])], "5 remove"),
+    ("isolation without consent", &[(12, &[NoController(PeerContact::Silent), NoConsent])], "11 disconnect, 11 +isolated"),
 ];
 
 #[test]
@@ -90,7 +95,7 @@ fn faults_are_only_reported_while_healing_is_off() {
         let changes = run(false, periods);
         outputs.extend(changes.split(|c: char| !c.is_alphabetic()).map(str::to_owned));
     }
-    assert_eq!(Vec::from_iter(outputs), ["", "behind", "demoted", "isolated"]);
+    assert_eq!(Vec::from_iter(outputs), ["", "demoted", "isolated"]);
 }
 
 fn run(is_enabled: bool, periods: &[(u32, &'static [Fault])]) -> String {
@@ -142,7 +147,6 @@ struct Environment {
     faults: &'static [Fault],
     hung_for: Duration,
     is_suspended: bool,
-    peer_offset: i64,
 }
 
 impl Environment {
@@ -159,25 +163,24 @@ impl Environment {
         contacts.into_iter().find(|contact| self.has(NoController(*contact)))
     }
 
-    fn outputs(&self, health: BrokerHealth) -> [(&'static str, bool); 6] {
+    fn outputs(&self, health: BrokerHealth) -> [(&'static str, bool); 5] {
         [
             ("suspended", self.is_suspended),
             ("hung", health.is_hung),
             ("handover", health.is_handing_over),
             ("demoted", health.is_demoted),
             ("isolated", health.is_isolated),
-            ("behind", health.is_left_behind),
         ]
     }
 
     fn tick(&mut self) -> Tick {
         self.hung_for = (self.hung_for + TICK_INTERVAL) * u32::from(self.has(DiskHangs));
-        self.peer_offset += i64::from(self.contact().is_none());
         Tick {
             is_active: !self.has(Fenced),
             peers: for_peers(true),
             has_lost_controller: self.contact().is_some(),
-            lacks_lease: self.has(StaleMetadata),
+            has_stale_metadata: self.has(StaleMetadata),
+            allows_early_failover: !self.has(NoConsent),
             session_timeout: Duration::from_secs(9),
             disks: vec![DiskSample {
                 hung_for: self.hung_for,
@@ -234,7 +237,6 @@ impl Environment {
             Query::Contact => Observation::Contact {
                 best: self.contact(),
                 is_fenced: self.has(Fenced),
-                newer_offset: self.has(StaleMetadata).then_some(Offset(self.peer_offset)),
             },
         }
     }

@@ -101,7 +101,7 @@ impl Quorum {
         io.metrics.queue("quorum-controller", &controller_messages_in);
         let has_controller = Arc::new(AtomicBool::new(false));
         let (status, status_out) = watch::channel(build_status(&raft, now_ms(io), None, None));
-        let (peers, responses) = Peers::new(io, &scope, &config, log.clone(), status.borrow().close_times.clone());
+        let (peers, responses) = Peers::new(io, &scope, &config, log.clone(), &status.borrow());
         let handle = QuorumHandle {
             commands: commands_in,
             controller_messages: controller_messages_in,
@@ -547,6 +547,9 @@ fn build_status(raft: &Raft, now_ms: u64, hold: Option<u64>, previous: Option<&Q
         unreachable: Arc::default(),
         close_times: previous
             .map(|previous| previous.close_times.clone())
+            .unwrap_or_default(),
+        combined_consent: previous
+            .map(|previous| previous.combined_consent.clone())
             .unwrap_or_default(),
         last_peer_error: None,
         hold,

@@ -11,6 +11,7 @@ use klamm_protocol::messages::fetch_request::{FetchPartition, FetchRequest, Repl
 use klamm_protocol::messages::fetch_response::{
     EpochEndOffset, FetchResponse, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionData, SnapshotId,
 };
+use klamm_protocol::private_tags::COMBINED_CONSENT_TAG;
 use klamm_protocol::{ApiKey, Records};
 use klamm_raft::message::{self, FetchContent, FetchedBatch, FetchedContent, Reply, Request, Response};
 use klamm_raft::{OffsetAndEpoch, ReplicaKey};
@@ -48,6 +49,11 @@ pub(super) async fn send(
         leader.leader_epoch,
         super::find_leader_endpoint(leader.leader_id, &sender.listener, endpoints),
     );
+    if common.error == ErrorCode::NONE {
+        let mut fields = response.unknown_tagged_fields.iter();
+        let has_consent = fields.any(|(tag, _)| *tag == COMBINED_CONSENT_TAG);
+        sender.combined_consent.record_response(common.leader, has_consent);
+    }
     let diverging = &partition.diverging_epoch;
     let snapshot = &partition.snapshot_id;
     let (content, payload) = if diverging.epoch >= 0 {
@@ -196,7 +202,10 @@ impl QuorumHandle {
             port: endpoint.port.into(),
             ..Default::default()
         });
+        // Read the consent after the records, so that it is at least as new.
+        let has_consent = self.status.borrow().combined_consent.is_given();
         FetchResponse {
+            unknown_tagged_fields: Vec::from_iter(has_consent.then_some((COMBINED_CONSENT_TAG, Bytes::new()))),
             responses: vec![FetchableTopicResponse {
                 topic: METADATA_TOPIC.to_owned(),
                 topic_id: Uuid::METADATA_TOPIC,
@@ -303,6 +312,7 @@ mod tests {
             let sender = Sender {
                 cluster_id: "cluster".to_owned(),
                 listener: "CONTROLLER".to_owned(),
+                combined_consent: Default::default(),
             };
             let request = message::FetchRequest {
                 replica: ReplicaKey::new(NodeId(1), Uuid::from_u64_pair(1, 1)),

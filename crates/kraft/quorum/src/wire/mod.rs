@@ -18,14 +18,16 @@ use klamm_raft::message::{CommonFields, Reply, Request, Response};
 use klamm_raft::{Endpoint, LeaderAndEpoch, ReplicaKey};
 use klamm_types::{ErrorCode, LeaderEpoch, NodeId, Uuid};
 
+use crate::CombinedConsent;
 use crate::handle::RequestOrigin;
 use crate::peers::Payload;
 
-/// The sender's identity, which every request needs.
+/// The sender's state that all its requests share.
 #[derive(Clone, Debug)]
 pub(crate) struct Sender {
     pub(crate) cluster_id: String,
     pub(crate) listener: String,
+    pub(crate) combined_consent: CombinedConsent,
 }
 
 /// Sends a request in the highest version that both sides support.

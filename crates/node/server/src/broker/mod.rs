@@ -23,7 +23,7 @@ use klamm_mirror_runtime::copier::MirrorReports;
 use klamm_quorum::{MetadataCache, QuorumHandle};
 use klamm_registry_runtime::Registry;
 use klamm_registry_runtime::validation::SchemaValidator;
-use klamm_replica::{BatchSchedule, Lease, ReplicaManager};
+use klamm_replica::{BatchSchedule, LeaderStatus, ReplicaManager};
 use klamm_share_partitions::SharePartitions;
 use klamm_types::NodeId;
 use parking_lot::Mutex;
@@ -212,8 +212,8 @@ impl Broker {
         Some(self.telemetry.as_ref()?.query(query))
     }
 
-    pub(crate) fn lease(&self) -> Lease {
-        self.lifecycle.session().lease(self.io.clock.monotonic())
+    pub(crate) fn leader_status(&self) -> LeaderStatus {
+        self.lifecycle.session().leader_status()
     }
 
     /// Returns whether only coordinators may write to the topic.

@@ -3,7 +3,7 @@
 //! This module notifies the controller when a node closes its last connection and when the node reconnects. The kernel
 //! closes all sockets of a crashed process, so the controller detects a crash this way. The loss of one connection among
 //! several is not reported, because nodes close connections for many reasons. Resets alone are reported separately, because
-//! they can come from a firewall, and the node may then still have its lease.
+//! they can come from a firewall, and the node may then still be running.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,6 @@ use std::time::Duration;
 use klamm_controller::{Connectivity, ConnectivityChange};
 use klamm_io::{Clock, Monotonic};
 use klamm_quorum::ControllerHandle;
-use klamm_raft::LeaderAndEpoch;
 use klamm_types::NodeId;
 use parking_lot::Mutex;
 
@@ -74,13 +73,6 @@ impl NodeLinks {
             let connectivity = Connectivity::Fetching;
             self.controller
                 .report_connectivity(ConnectivityChange { node, connectivity });
-        }
-    }
-
-    /// Records that the peer has announced itself as the quorum leader.
-    pub(crate) fn record_leader(&self, client: &Client, leader: LeaderAndEpoch) {
-        if client.runs_klamm() {
-            self.controller.report_klamm_leader(leader);
         }
     }
 

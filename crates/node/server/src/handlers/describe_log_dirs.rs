@@ -47,6 +47,7 @@ pub(crate) fn handle(
         TelemetryQuery::from_request(&request).filter(|_| session.allows(Operation::ClusterAction, Resource::Cluster));
     let version = session.metadata().features().metadata_version;
     let supports_cordons = version.is_some_and(MetadataVersion::supports_cordoned_log_dirs);
+    let has_peers = session.metadata().cluster().brokers.len() > 1;
     let probe = requested_probe(session, &request);
     let mirror_query = requested_mirror_query(session, &request);
     async move {
@@ -87,6 +88,7 @@ pub(crate) fn handle(
                 }
                 if StorageReport::is_requested(&request) {
                     let mut notes = replicas.storage_notes();
+                    notes.extend(describe_slow_failover(&broker).filter(|_| has_peers));
                     let limit = broker.producer_limit.as_ref();
                     notes.extend(limit.and_then(|limit| limit.describe(replicas.producer_count())));
                     response.unknown_tagged_fields.extend([
@@ -151,6 +153,15 @@ async fn probe_source(broker: &Broker, location: &SourceLocation) -> Result<Stri
     let directory = broker.configs.node().get(keys::KLAMM_MIRROR_SOURCES_DIR);
     let source = Source::open(&broker.io, location, &directory, &TokenCache::default(), None).await;
     Ok(source.map_err(|error| error.to_string())?.cluster_id().to_owned())
+}
+
+/// Returns a clause whose subject is the broker, if a client's `acks` keeps other brokers from replacing it early.
+fn describe_slow_failover(broker: &Broker) -> Option<String> {
+    let write = broker.lifecycle.session().early_failover().blocking_write()?;
+    Some(format!(
+        "has recently taken writes with {write}, so a pause or a hung disk fails over only after Kafka's timeouts; use \
+         acks=all for a faster failover"
+    ))
 }
 
 fn health_report(broker: &Broker, replicas: &ReplicaManager) -> HealthReport {

@@ -62,6 +62,7 @@ pub(crate) fn quorum_with_leader() -> QuorumStatus {
         voters: Arc::default(),
         unreachable: Arc::default(),
         close_times: klamm_quorum::CloseTimes::default(),
+        combined_consent: klamm_quorum::CombinedConsent::default(),
         last_peer_error: None,
         hold: None,
         disk_blocked_since: None,

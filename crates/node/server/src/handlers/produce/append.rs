@@ -3,7 +3,7 @@
 use klamm_log::AppendOrigin;
 use klamm_records::validate::Budget;
 use klamm_replica::{
-    Append, AppendResult, Lease, Partition, PartitionError, PendingWrite, ProducerAppend, Submission,
+    Append, AppendResult, LeaderStatus, Partition, PartitionError, PendingWrite, ProducerAppend, Submission,
     batch_fetch_wakeups,
 };
 use klamm_types::ErrorCode;
@@ -151,7 +151,7 @@ fn set_reply(
     append.reply.log_start_offset = appended.info.log_start_offset.0;
     let must_wait = match acks {
         -1 => !appended.is_committed,
-        1 => !appended.is_flushed || broker.lease() != Lease::Valid,
+        1 => !appended.is_flushed || broker.leader_status() != LeaderStatus::Confirmed,
         _ => false,
     };
     if must_wait {

@@ -1,5 +1,5 @@
 //! Stage 6 of Produce: waits for the in-sync replicas, or with acks=1 for the leader's flush if `flush.messages`
-//! requires one. A leader without a lease may have been replaced, so it also waits for its followers with acks=1 (decision 37).
+//! requires one. A leader that may have been replaced early also waits for its followers with acks=1 (decision 37).
 
 use std::time::Duration;
 
@@ -49,8 +49,8 @@ pub(super) async fn wait_for_commits(appends: &mut [PartitionAppend], broker: &B
                 wake.woken().await;
                 wake.take_ready()
             } else {
-                // No event announces that the lease was renewed.
-                let _ = time::timeout(LEASE_POLL_INTERVAL, wake.woken()).await;
+                // No event announces that the leadership was confirmed.
+                let _ = time::timeout(LEADERSHIP_POLL_INTERVAL, wake.woken()).await;
                 (0..appends.len()).collect()
             };
         }
@@ -81,7 +81,7 @@ pub(super) fn is_complete(append: &mut PartitionAppend, broker: &Broker) -> bool
     let commit = if is_acks_all {
         partition.commit_of(last_offset, leader_epoch)
     } else {
-        partition.flush_of(last_offset, leader_epoch, broker.lease())
+        partition.flush_of(last_offset, leader_epoch, broker.leader_status())
     };
     match commit {
         Commit::Waiting => false,
@@ -102,4 +102,4 @@ fn fail(append: &mut PartitionAppend, error: ErrorCode) {
     append.reply.error_code = error.0;
 }
 
-const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const LEADERSHIP_POLL_INTERVAL: Duration = Duration::from_millis(100);

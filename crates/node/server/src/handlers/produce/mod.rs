@@ -42,7 +42,7 @@ use self::schemas::{fail_overtaking_batches, fail_remaining, has_validated_topic
 use self::state::{CopiedRecords, PendingProduce};
 use self::verification::{StartedVerification, start_verifications, verify_claims};
 use crate::broker::Broker;
-use crate::request::{DeferredResponses, HandlerOutcome, RequestError, ResponseBuffer};
+use crate::request::{Call, DeferredResponses, HandlerOutcome, RequestError, ResponseBuffer};
 use crate::session::Session;
 
 pub(crate) use parsing::has_many_names;
@@ -54,7 +54,12 @@ pub(crate) fn handle(
 ) -> Result<HandlerOutcome, RequestError> {
     let broker = session.broker;
     let (request, records) = parse_request(session, body)?;
-    if has_pending_partitions(&request, broker) {
+    let is_pending = has_pending_partitions(&request, broker);
+    if request.acks != -1 && (is_pending || request.appends.iter().any(|append| append.partition.is_some())) {
+        let early_failover = broker.lifecycle.session().early_failover();
+        early_failover.record_write(|| describe_write(session.call, request.acks));
+    }
+    if is_pending {
         return Ok(HandlerOutcome::defer_responses(wait_and_append(
             request,
             broker.clone(),
@@ -68,6 +73,15 @@ pub(crate) fn handle(
         return Ok(HandlerOutcome::defer_responses(appending).cancel_on_close(is_retried));
     }
     check_schemas_and_append(request, broker, records, out)
+}
+
+fn describe_write(call: Call<'_>, acks: i16) -> String {
+    format!(
+        "acks={acks} from the client {:?} of {} at {}",
+        String::from_utf8_lossy(call.client_id.unwrap_or_default()),
+        call.client.principal.to_string().escape_debug(),
+        call.client.peer.ip()
+    )
 }
 
 /// Waits until the metadata has all requested partitions or a timeout expires, and then continues with the append.

@@ -1,18 +1,22 @@
 //! Tests which acks=1 writes a leader acknowledges while it may have been replaced.
 
 use klamm_io::sim;
-use klamm_replica::{Commit, Lease};
+use klamm_replica::{Commit, LeaderStatus};
 
 use crate::cluster::Cluster;
 
 #[test]
-fn a_leader_without_a_lease_acknowledges_only_what_its_followers_have() {
+fn an_unconfirmed_leader_acknowledges_only_what_its_followers_have() {
     sim::run(1, |simulation| async move {
         let mut cluster = Cluster::new(&simulation, 2, "").await;
         let leader = cluster.partition(1);
         let acknowledges = |appended: &klamm_replica::AppendResult| {
-            [Lease::Valid, Lease::Relinquished, Lease::Expired]
-                .map(|lease| leader.flush_of(appended.info.last_offset, appended.leader_epoch, lease) == Commit::Done)
+            [
+                LeaderStatus::Confirmed,
+                LeaderStatus::Relinquished,
+                LeaderStatus::Unconfirmed,
+            ]
+            .map(|status| leader.flush_of(appended.info.last_offset, appended.leader_epoch, status) == Commit::Done)
         };
         let replicated = cluster.append(1, &["a"]).unwrap();
         assert_eq!(acknowledges(&replicated), [true, false, false]);
