@@ -31,7 +31,6 @@ coverage! {
     SentWithoutAcks "batches sent with acks=0";
     EnclosedWithoutAcks "acks=0 batches between two acknowledged batches of their connection";
     Pipelined "batches acknowledged that were sent before the response to the previous one";
-    FetchBatched "fetches that collected the records of several producers";
     RecordsFetched "records fetched and compared";
     SessionFetch "fetches within a session";
     DeletedTopicFetched "fetches of topics that were deleted";

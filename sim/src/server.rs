@@ -439,9 +439,6 @@ impl Server {
     }
 
     fn inspect_process(&self) {
-        self.world
-            .counters
-            .add(Coverage::FetchBatched, self.counter("klamm_fetch_batched_total"));
         let panics = self.host.io().tasks.panics();
         if panics > 0 {
             self.world

@@ -152,10 +152,6 @@ impl Swarm {
         operations.adapt(&mut swarm);
         // A leader move reorders the replicas, which would override another reassignment.
         swarm.faults.leader_move = swarm.brokers().count() > 2 && !operations.reassignments && !operations.balancer;
-        if random.fork("batching").one_in(2) {
-            // The clients are too slow to keep a fetch session busy at a realistic interval.
-            swarm.set("klamm.fetch.batch.interval.us", "40000");
-        }
         if operations.tiering {
             crate::tiering::adapt(&mut swarm, &random.fork("tiering"));
         }

@@ -94,26 +94,6 @@ fn poll_timer(
     }
 }
 
-/// A short timer that is set again and again, and rarely fires.
-///
-/// Starting a timer that is due before all others of its thread costs two system calls. This type avoids them, because it
-/// cancels its previous timer only after it has started the next one.
-#[derive(Debug, Default)]
-pub struct Alarm(Option<Pin<Box<Sleep>>>);
-
-impl Alarm {
-    pub async fn sleep(&mut self, duration: Duration) {
-        let mut previous = self.0.take();
-        let sleep = self.0.insert(Box::pin(tokio::time::sleep(duration)));
-        std::future::poll_fn(|context| {
-            let poll = sleep.as_mut().poll(context);
-            drop(previous.take());
-            poll
-        })
-        .await;
-    }
-}
-
 /// A timer that ticks every `period`, starting after one period. A late tick delays the following ones instead of
 /// causing a burst.
 #[derive(Debug)]

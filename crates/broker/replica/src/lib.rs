@@ -40,8 +40,6 @@ pub use partition::reading::{MultiRead, ReadLimits};
 pub use partition::remote_tier::{
     RemoteError, RemoteRead, RemoteRecords, RemoteTier, RemoteUsage, SearchFuture, StateQuery, TimeQuery,
 };
-pub use partition::waiting::batch_schedule::{BatchSchedule, OpenBatch};
-pub use partition::waiting::fetch_batching::ProducerAppend;
 pub use partition::waiting::ready_queue::ReadyQueue;
 pub use partition::waiting::wake_batch::batch_fetch_wakeups;
 pub use partition::waiting::{Event, Events, Interest, ParkGuard, WaitQueue, Wake};

@@ -15,7 +15,6 @@ use super::cluster::{SimulatedCluster, with_node_properties, with_properties};
 const MILLISECOND: Duration = Duration::from_millis(1);
 const PARTITIONS: i32 = 32;
 const RECORDS: i32 = 1000;
-const BATCHING: &str = "klamm.fetch.batch.interval.us=2000";
 
 /// Creates a topic that node 1 leads, and removes the latency from the connections of its replicas and clients.
 async fn create_topic(cluster: &SimulatedCluster) {
@@ -64,15 +63,15 @@ fn fetches(cluster: &SimulatedCluster) -> u64 {
     counter(cluster, 1, "kafka_network_requestmetrics_requests_total", &["Fetch"])
 }
 
-/// Sends one record per millisecond, from `producers` in turn. Checks that each is acknowledged within `latency_max`.
-async fn send_load(cluster: &SimulatedCluster, producers: usize, acks: i16, latency_max: Duration) {
+/// Sends one record per millisecond, from 12 producers in turn. Checks that each is acknowledged within `latency_max`.
+async fn send_load(cluster: &SimulatedCluster, latency_max: Duration) {
     let mut connections = Vec::new();
-    for _ in 0..producers {
+    for _ in 0..12 {
         connections.push(connect(cluster, "n1").await);
     }
     let tasks = cluster.io().tasks;
     for (number, connection) in (0..RECORDS).zip(connections.iter().cycle()) {
-        let write = time::timeout(latency_max, produce(connection.clone(), number % PARTITIONS, acks));
+        let write = time::timeout(latency_max, produce(connection.clone(), number % PARTITIONS, -1));
         tasks.spawn(TaskKind::Workload, async move { write.await.unwrap() });
         time::sleep(MILLISECOND).await;
     }
@@ -82,65 +81,27 @@ async fn send_load(cluster: &SimulatedCluster, producers: usize, acks: i16, late
 
 #[test]
 fn a_record_under_load_stays_within_its_requests_and_system_calls() {
-    with_properties(BATCHING, |cluster| async move {
+    with_properties("", |cluster| async move {
         create_topic(&cluster).await;
         // The first records create the files.
-        send_load(&cluster, 12, -1, 100 * MILLISECOND).await;
+        send_load(&cluster, 100 * MILLISECOND).await;
         let counts = || {
             let disk_operations = (1..=3).map(|node| cluster.host(node).disk.operations()).sum();
             [fetches(&cluster), cluster.net.writes(), disk_operations]
         };
         let before = counts();
-        send_load(&cluster, 12, -1, 9 * MILLISECOND).await;
+        send_load(&cluster, MILLISECOND).await;
         let costs: Vec<u64> = counts()
             .iter()
             .zip(before)
             .map(|(after, before)| after - before)
             .collect();
-        // Without batching, 1,000 records need 2,000 fetches and 6,000 socket writes, including the producers' own.
-        let limits = [600, 3300, 3100];
+        // 1,000 records need 2,000 fetches and 6,000 socket writes, including the producers' own. The quorum adds a few.
+        let limits = [2050, 6300, 3100];
         assert!(
             costs.iter().zip(limits).all(|(cost, limit)| *cost <= limit),
             "[fetches, socket writes, disk operations] are {costs:?}; the limits are {limits:?}"
         );
-    });
-}
-
-#[test]
-fn records_are_replicated_immediately_for_one_producer_for_acks_1_and_by_default() {
-    for (properties, producers, acks) in [(BATCHING, 1, -1), (BATCHING, 12, 1), ("", 12, -1)] {
-        with_properties(properties, |cluster| async move {
-            create_topic(&cluster).await;
-            send_load(&cluster, producers, acks, 100 * MILLISECOND).await;
-            let before = fetches(&cluster);
-            send_load(&cluster, producers, acks, MILLISECOND).await;
-            assert!(
-                fetches(&cluster) - before >= 2 * RECORDS as u64,
-                "{properties} {producers} {acks}"
-            );
-        });
-    }
-}
-
-#[test]
-fn a_synchronous_producer_that_rotates_over_connections_is_not_delayed_by_other_producers() {
-    with_properties("", |cluster| async move {
-        create_topic(&cluster).await;
-        let synchronous = async {
-            time::sleep(200 * MILLISECOND).await;
-            let mut connections = Vec::new();
-            for _ in 0..20 {
-                connections.push(connect(&cluster, "n1").await);
-            }
-            let started_at = cluster.now();
-            for connection in connections.iter().cycle().take(500) {
-                produce(connection.clone(), 0, -1).await;
-                time::sleep(MILLISECOND).await;
-            }
-            cluster.now() - started_at
-        };
-        let ((), elapsed) = tokio::join!(send_load(&cluster, 12, -1, 100 * MILLISECOND), synchronous);
-        assert!(elapsed < 600 * MILLISECOND, "{elapsed:?}");
     });
 }
 

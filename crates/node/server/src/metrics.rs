@@ -43,7 +43,6 @@ pub(crate) struct BrokerMetrics {
     pub(crate) waiting_produces: Gauge,
     pub(crate) waiting_share_fetches: Gauge,
     pub(crate) fetch_visits: Counter,
-    pub(crate) batched_fetches: Counter,
     /// Indexed by whether the reader is a follower, and by whether it is in another rack.
     pub(crate) rack_bytes: [[Counter; 2]; 2],
     /// The fetches and the offset lookups that timed out while they waited for remote storage.
@@ -107,7 +106,6 @@ impl BrokerMetrics {
                 let labels = |rack: &str| vec![("reader", reader.to_owned()), ("rack", rack.to_owned())];
                 ["same", "other"].map(|rack| metrics.counter(&RACK_BYTES, labels(rack)))
             }),
-            batched_fetches: metrics.counter(&BATCHED_FETCHES, Vec::new()),
             fetch_visits: metrics.counter(&FETCH_VISITS, Vec::new()),
             expired_remote_fetches: metrics.counter(&EXPIRED_REMOTE_FETCHES, Vec::new()),
             expired_remote_lookups: metrics.counter(&EXPIRED_REMOTE_LOOKUPS, Vec::new()),
@@ -256,8 +254,6 @@ metrics! {
     EXPIRED_REMOTE_LOOKUPS "kafka_server_delayedremotelistoffsetsmetrics_expires_total"
         Some("kafka.server:type=DelayedRemoteListOffsetsMetrics,name=ExpiresPerSec"),
         "Partitions of ListOffsets requests that timed out while they waited for remote storage";
-    BATCHED_FETCHES "klamm_fetch_batched_total" None,
-        "Fetches of busy sessions that collected records for up to klamm.fetch.batch.interval.us";
     RACK_BYTES "klamm_fetch_rack_bytes_total" None,
         "Record bytes sent to followers, and to consumers with a client.rack, by whether the reader is in this broker's rack";
     FETCH_VISITS "klamm_fetch_partition_visits_total" None,

@@ -75,9 +75,6 @@ keys! {
     CONTROLLED_SHUTDOWN_ENABLE: bool = medium("controlled.shutdown.enable", "true");
     /// Maximum bytes of records in a fetch response.
     FETCH_MAX_BYTES: i32 = medium("fetch.max.bytes", "57671680").at_least(1024);
-    /// While several producers keep a follower's fetch session busy with small acks=all writes, the session gets at most one
-    /// response per interval, and a record waits for up to five intervals. 0 sends every record immediately, as Kafka does.
-    KLAMM_FETCH_BATCH_INTERVAL_US: i32 = low("klamm.fetch.batch.interval.us", "0").between(0, 100_000).internal();
     /// Whether connections with frequent small requests share one network thread while a broker with one log directory is
     /// lightly loaded, which saves CPU time.
     KLAMM_NETWORK_THREAD_SHARING_ENABLE: bool = low("klamm.network.thread.sharing.enable", "true").internal();

@@ -7,7 +7,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::partition::waiting::fetch_batching::HELD_BYTES_MAX;
 use crate::partition::waiting::{Events, ParkGuard, Wake};
 use crate::partition::{Isolation, Partition, PartitionError, Read, ReadRequest};
 
@@ -94,13 +93,6 @@ impl MultiRead {
     pub fn is_enough(&self) -> bool {
         let min_bytes = self.limits.min_bytes.max(usize::from(self.downloading > 0));
         self.urgent > 0 || self.available_bytes >= min_bytes
-    }
-
-    /// Returns whether the results consist of nothing but small amounts of records from at most `partitions` partitions.
-    pub fn is_small(&self, partitions: usize) -> bool {
-        self.urgent == 0
-            && self.available_bytes < self.limits.max_bytes.min(HELD_BYTES_MAX)
-            && self.slots.iter().filter(|slot| available_bytes(&slot.read) > 0).count() <= partitions
     }
 
     /// Returns how long the request should wait at least, because it has no records but some are being downloaded.

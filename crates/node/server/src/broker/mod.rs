@@ -10,7 +10,6 @@ mod share_sessions;
 
 use std::ops::Deref;
 use std::sync::Arc;
-use std::time::Duration;
 
 use klamm_authorizer::Acls;
 use klamm_config::{NodeConfig, keys};
@@ -23,7 +22,7 @@ use klamm_mirror_runtime::copier::MirrorReports;
 use klamm_quorum::{MetadataCache, QuorumHandle};
 use klamm_registry_runtime::Registry;
 use klamm_registry_runtime::validation::SchemaValidator;
-use klamm_replica::{BatchSchedule, LeaderStatus, ReplicaManager};
+use klamm_replica::{LeaderStatus, ReplicaManager};
 use klamm_share_partitions::SharePartitions;
 use klamm_types::NodeId;
 use parking_lot::Mutex;
@@ -69,8 +68,6 @@ pub struct BrokerState {
     pub(crate) partitions_per_response_max: i32,
     /// The value of `fetch.max.bytes`.
     pub(crate) fetch_max_bytes: i32,
-    /// `None` if `klamm.fetch.batch.interval.us` is zero.
-    pub(crate) batch_schedule: Option<BatchSchedule>,
     /// The value of `broker.rack`.
     pub(crate) rack: Option<String>,
     /// Whether `replica.selector.class` sends consumers to a replica in their rack.
@@ -168,9 +165,6 @@ impl Broker {
             node_id: config.node_id(),
             fetch_sessions: FetchSessionCache::new(usize::try_from(slots).unwrap_or(0), SESSION_EVICTION_MS),
             fetch_max_bytes: config.get(keys::FETCH_MAX_BYTES),
-            batch_schedule: BatchSchedule::new(Duration::from_micros(
-                config.get(keys::KLAMM_FETCH_BATCH_INTERVAL_US).unsigned_abs().into(),
-            )),
             rack: config.get(keys::BROKER_RACK),
             redirects_to_racks: config
                 .get(keys::REPLICA_SELECTOR_CLASS)

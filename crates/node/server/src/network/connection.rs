@@ -359,7 +359,6 @@ impl Connection {
         client.traits.record_request(api);
         if let Some(ApiKey::Produce | ApiKey::Fetch) = api {
             channel.record_data_request();
-            client.has_next_request = !channel.received.is_empty();
         }
         let frame = channel.received.frame(range);
         if apis.is_replication_fetch(frame) {

@@ -30,8 +30,6 @@ pub(crate) struct Client {
     pub(crate) software: Option<Arc<OnceLock<ClientSoftware>>>,
     pub(crate) traits: Arc<PeerTraits>,
     pub(crate) expected_retries: Arc<Mutex<ExpectedRetries>>,
-    /// Whether another request has arrived, and waits for the response to the current one.
-    pub(crate) has_next_request: bool,
 }
 
 /// The name and version of a client's library (KIP-511).
@@ -93,7 +91,6 @@ impl Client {
             traits: Arc::default(),
             expected_retries: Arc::default(),
             entry: None,
-            has_next_request: false,
         }
     }
 

@@ -12,8 +12,6 @@
 //! the partition. An event wakes the request that has waited longest. That request wakes the next request if it does not
 //! take all available records or is dropped before checking for records.
 
-pub(crate) mod batch_schedule;
-pub(crate) mod fetch_batching;
 pub(crate) mod ready_queue;
 pub(crate) mod wake_batch;
 
@@ -25,7 +23,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::partition::waiting::ready_queue::ReadyQueue;
-use crate::partition::waiting::wake_batch::{current_append, wake_session};
+use crate::partition::waiting::wake_batch::wake_session;
 
 /// An event on a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,8 +99,6 @@ struct Entry {
     slot: u32,
     events: Events,
     state: WakeState,
-    /// Whether the session holds an append to this partition. The subscription then continues, so that it sees the next one.
-    is_held: bool,
 }
 
 #[derive(Debug)]
@@ -358,16 +354,12 @@ impl Entry {
             Waiter::Queue(queue) if events.overlap(Event::Role.into()) => queue.wake(events),
             Waiter::Queue(queue) => queue.wake_another(),
             Waiter::Session(ready, urgent) if urgent.overlap(events) => {
-                let is_plain_append = !events.overlap(Events::of(&[Event::Start, Event::Role]));
-                let append = current_append(*urgent == Events::OF_FOLLOWER).filter(|_| is_plain_append);
-                self.is_held = ready.push_urgent(self.slot, append, self.is_held);
-                if !self.is_held {
-                    wake_session(ready);
-                }
-                return self.is_held;
+                ready.push(self.slot);
+                wake_session(ready);
+                return false;
             }
             Waiter::Session(ready, urgent) => {
-                ready.push_deferred(self.slot);
+                ready.push(self.slot);
                 self.events = *urgent;
             }
         }
@@ -400,7 +392,6 @@ impl ParkGuard {
             slot: u32::try_from(slot).expect("a request must have fewer than 2^32 partitions"),
             events,
             state: WakeState::Idle,
-            is_held: false,
         });
         Self { on, number }
     }

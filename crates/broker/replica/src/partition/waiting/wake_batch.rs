@@ -6,39 +6,22 @@
 
 use std::cell::RefCell;
 
-use crate::partition::waiting::fetch_batching::ProducerAppend;
 use crate::partition::waiting::ready_queue::ReadyQueue;
 
 #[derive(Default)]
 struct WakeBatch {
     is_open: bool,
-    append: Option<ProducerAppend>,
     sessions: Vec<ReadyQueue>,
 }
 
 /// Wakes the sessions of the thread's batch when it is dropped, also after a panic.
 struct BatchGuard;
 
-/// Runs `work`, which must be brief, and then wakes the fetch sessions for which it caused events. If the work is a
-/// producer's `append`, a busy session may hold it instead.
-pub fn batch_fetch_wakeups<T>(append: Option<ProducerAppend>, work: impl FnOnce() -> T) -> T {
-    BATCH.with_borrow_mut(|batch| {
-        batch.is_open = true;
-        batch.append = append;
-    });
+/// Runs `work`, which must be brief, and then wakes the fetch sessions for which it caused events.
+pub fn batch_fetch_wakeups<T>(work: impl FnOnce() -> T) -> T {
+    BATCH.with_borrow_mut(|batch| batch.is_open = true);
     let _guard = BatchGuard;
     work()
-}
-
-/// Returns the append that this thread is running, as a follower's or a consumer's session sees it.
-pub(crate) fn current_append(is_follower: bool) -> Option<ProducerAppend> {
-    let mut append = BATCH.try_with(|batch| batch.borrow().append).ok()??;
-    if !is_follower {
-        // A consumer sees an append directly only if no follower is in sync, and no producer waits for its response.
-        append.batch = append.batch.to_consumer_batch(append.at);
-        append.is_urgent = false;
-    }
-    Some(append)
 }
 
 /// Wakes the session's request at the end of the thread's batch, or immediately if no batch is open or the batch is full.
@@ -66,7 +49,6 @@ impl Drop for BatchGuard {
     fn drop(&mut self) {
         BATCH.with_borrow_mut(|batch| {
             batch.is_open = false;
-            batch.append = None;
             for session in batch.sessions.drain(..) {
                 session.wake();
             }
@@ -109,7 +91,7 @@ mod tests {
                 assert_eq!(session.take(), [7]);
             }
         };
-        batch_fetch_wakeups(None, || {
+        batch_fetch_wakeups(|| {
             append();
             append();
             assert_eq!(count_woken(&sessions), 1, "one session exceeds the limit");

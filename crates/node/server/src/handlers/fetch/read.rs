@@ -108,7 +108,7 @@ pub(super) fn prepare(session: &Session<'_>, request: &FetchRequestRef<'_>) -> R
     }
     if let Some(follower) = follower {
         klamm_io::record_replication();
-        batch_fetch_wakeups(None, || fetch.record_positions(session, follower));
+        batch_fetch_wakeups(|| fetch.record_positions(session, follower));
     }
     // Partitions that exist come first.
     fetch.completed.sort_by_key(PartitionResult::is_unknown);
@@ -232,12 +232,7 @@ impl Fetch {
         // A throttled follower waits too, so that it does not fetch again immediately.
         let has_some = has_idle || !self.visits.is_empty() || self.completed.iter().any(|one| one.read.is_ok());
         let has_nothing_to_wait_for = !has_some || self.max_wait.is_zero();
-        let is_held = |subscriber: &Subscriber| {
-            let partitions = subscriber.ready_queue().held_partitions();
-            partitions > 0 && self.reading.is_small(partitions)
-        };
-        let has_batch = self.reading.is_enough() && !self.subscriber.as_ref().is_some_and(is_held);
-        has_nothing_to_wait_for || has_batch || self.completed.iter().any(PartitionResult::is_urgent)
+        has_nothing_to_wait_for || self.reading.is_enough() || self.completed.iter().any(PartitionResult::is_urgent)
     }
 
     /// Waits until enough data is available or the deadline passes. At the deadline, returns whatever is available.
@@ -260,12 +255,8 @@ impl Fetch {
     async fn wait_in_session(&mut self, session: &Session<'_>, subscriber: &Subscriber) {
         let slots = self.visits.iter().flat_map(|visit| &visit.subscription);
         let mut indexes: BTreeMap<Slot, usize> = slots.map(|subscription| subscription.slot).zip(0..).collect();
-        let clock = &*session.broker.io.clock;
-        let expires_at = clock.monotonic().plus(self.max_wait);
-        let is_batched = subscriber.ready_queue().wait_for_batch(clock, expires_at).await;
-        session.broker.metrics.batched_fetches.add(is_batched.into());
-        let mut is_woken = is_batched || self.reading.is_enough();
-        let mut deadline = pin!(time::sleep_until(clock, expires_at));
+        let mut is_woken = self.reading.is_enough();
+        let mut deadline = pin!(time::sleep(self.max_wait));
         loop {
             let is_expired = !std::mem::take(&mut is_woken)
                 && tokio::select! {

@@ -183,7 +183,6 @@ fn update_session(
             let mut session = session.lock();
             if session.epoch() == *epoch {
                 fetched.retain_mut(|one| session.record_result(&one.request, one.reported(), one.subscription.take()));
-                session.ready_queue().record_response();
             } else {
                 // A later request of the same session arrived on another connection before this request completed.
                 response.error_code = ErrorCode::INVALID_FETCH_SESSION_EPOCH.0;

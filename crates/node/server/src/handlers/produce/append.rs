@@ -3,8 +3,7 @@
 use klamm_log::AppendOrigin;
 use klamm_records::validate::Budget;
 use klamm_replica::{
-    Append, AppendResult, LeaderStatus, Partition, PartitionError, PendingWrite, ProducerAppend, Submission,
-    batch_fetch_wakeups,
+    Append, AppendResult, LeaderStatus, Partition, PartitionError, PendingWrite, Submission, batch_fetch_wakeups,
 };
 use klamm_types::ErrorCode;
 
@@ -65,7 +64,6 @@ pub(super) fn append_all(
 ) -> Vec<QueuedAppend> {
     let mut queued = Vec::new();
     let bytes: usize = records.iter().map(|batch| batch.bytes.len()).sum();
-    let description = describe_append(broker, request, bytes);
     let batches_wakeups = records.len() == 1 || bytes <= BATCHED_WAKEUP_BYTES_MAX;
     let options = Append {
         needs_in_sync_min: request.acks == -1,
@@ -84,23 +82,11 @@ pub(super) fn append_all(
         }
     };
     if batches_wakeups {
-        batch_fetch_wakeups(description, append_each);
+        batch_fetch_wakeups(append_each);
     } else {
         append_each();
     }
     queued
-}
-
-fn describe_append(broker: &Broker, request: &PendingProduce, bytes: usize) -> Option<ProducerAppend> {
-    let schedule = broker.batch_schedule.as_ref()?;
-    Some(ProducerAppend {
-        at: request.arrived,
-        producer: request.client.connection.0,
-        bytes: bytes / request.appends.len().max(1),
-        batch: schedule.record_appends(request.arrived, request.appends.len()),
-        // A leader change loses the acks=1 records that no follower has, and the end of a transaction waits for its records.
-        is_urgent: request.client.has_next_request || request.acks != -1 || request.transactional_id.is_some(),
-    })
 }
 
 /// Waits for the queued appends, however long their disks take, and stores the results in `request`.
