@@ -47,9 +47,6 @@ pub(crate) struct Options {
     /// The packages to build in addition to the archive [default: all]
     #[arg(long, value_delimiter = ',', value_name = "PACKAGES")]
     only: Vec<Package>,
-    /// Has no effect, because the build uses no profile
-    #[arg(long = "no-pgo", hide = true)]
-    _no_pgo: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]

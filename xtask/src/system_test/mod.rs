@@ -25,7 +25,7 @@ pub(crate) struct Options {
     #[arg(long, value_delimiter = ',', value_name = "GROUPS")]
     only: Vec<Group>,
     /// Run the fixed list of continuous integration: the group `safety`, and a part of `security` and of `suite`
-    #[arg(long, alias = "rotate", conflicts_with = "only")]
+    #[arg(long, conflicts_with = "only")]
     ci: bool,
     /// Also run 200 seeds of the cluster simulator, at the lowest priority
     #[arg(long)]

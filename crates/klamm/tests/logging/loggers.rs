@@ -92,18 +92,20 @@ fn the_request_logger_reports_requests_while_it_is_enabled_and_omits_secrets_and
 
 #[test]
 fn a_module_has_the_same_logger_name_in_settings_lines_and_requests() {
-    for (format, name) in [("text", "(klamm::server)"), ("json", r#""logger":"klamm::server""#)] {
+    for (format, name) in [
+        ("text", "(klamm_launcher::server)"),
+        ("json", r#""logger":"klamm_launcher::server""#),
+    ] {
         let host = Host::new("");
         let variables = [
-            ("KLAMM_LOG", "klamm=off,klamm::server=info"),
+            ("KLAMM_LOG", "klamm=off,klamm_launcher::server=info"),
             ("KLAMM_LOG_FORMAT", format),
         ];
         let node = PipedNode::start(host.server().envs(variables));
         check_lines(&node.startup_log, &["sizing the thread pools", name], 1);
-        host.tool("configs --broker-logger 1 --alter --delete-config klamm::server");
+        host.tool("configs --broker-logger 1 --alter --delete-config klamm_launcher::server");
         let described = host.tool("configs --broker-logger 1 --describe");
-        check_lines(&described, &[" klamm::server=OFF "], 1);
-        check_lines(&described, &["klamm_launcher"], 0);
+        check_lines(&described, &[" klamm_launcher::server=OFF "], 1);
     }
 }
 

@@ -12,8 +12,6 @@ use serde_json::{Map, Value, json};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level};
 
-use super::loggers::logger_name;
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Format {
     Text,
@@ -72,7 +70,7 @@ impl Entry {
                 FieldValue::Formatted(text) => push_escaped(&mut line, text),
             }
         }
-        let _ = writeln!(line, " ({})", logger_name(self.target));
+        let _ = writeln!(line, " ({})", self.target);
         line
     }
 
@@ -80,7 +78,7 @@ impl Entry {
         let mut object = json!({
             "timestamp": time.strftime("%Y-%m-%dT%H:%M:%S.%3f%:z").to_string(),
             "level": self.level.as_str(),
-            "logger": logger_name(self.target),
+            "logger": self.target,
             "message": self.message,
         });
         let fields = self.fields.iter().map(|(name, value)| match value {

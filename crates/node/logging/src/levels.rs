@@ -16,7 +16,7 @@ use tracing::subscriber::Interest;
 use tracing::{Metadata, Subscriber};
 use tracing_subscriber::layer::{Context, Layer};
 
-use super::loggers::{self, ALIASES, logger_name};
+use super::loggers;
 
 /// The explicitly configured levels.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,14 +75,6 @@ impl Levels {
             (_, Some(level)) => drop(self.loggers.insert(logger.to_owned(), level)),
             (_, None) => drop(self.loggers.remove(logger)),
         }
-        for (alias, targets) in ALIASES {
-            let Some(module) = logger.strip_prefix(alias) else {
-                continue;
-            };
-            for target in targets {
-                self.set(&format!("{target}{module}"), level);
-            }
-        }
     }
 
     /// Sets a logger to INFO if it would otherwise inherit a less verbose level from the root logger.
@@ -105,8 +97,7 @@ impl Levels {
     /// Returns the effective level of the root, the known and the configured loggers, and `targets`.
     fn all(&self, targets: &BTreeSet<&'static str>) -> BTreeMap<String, String> {
         let known = loggers::known_loggers(targets.iter().copied());
-        let known: Vec<String> = known.into_iter().map(|name| logger_name(name).into_owned()).collect();
-        let names = known.iter().chain(self.loggers.keys()).map(String::as_str);
+        let names = known.iter().copied().chain(self.loggers.keys().map(String::as_str));
         let levels = names.map(|logger| (logger, self.effective_level(logger)));
         levels
             .chain([(ROOT_LOGGER, self.root)])
@@ -123,7 +114,7 @@ impl ProcessLevels {
     }
 
     fn is_enabled(&self, metadata: &Metadata<'_>) -> bool {
-        *metadata.level() <= self.levels.lock().effective_level(&logger_name(metadata.target()))
+        *metadata.level() <= self.levels.lock().effective_level(metadata.target())
     }
 }
 
@@ -242,35 +233,12 @@ mod tests {
                 "klamm_server::handlers::metadata",
                 "warn",
             ),
-            // An alias sets the level of its crates.
-            ("klamm_driver=DEBUG", "klamm_quorum::publisher", "debug"),
-            (
-                "klamm_driver=DEBUG klamm_driver::shard=TRACE",
-                "klamm_coordinator_runtime::shard::loader",
-                "trace",
-            ),
-            ("klamm_driver=DEBUG klamm_driver=", "klamm_quorum::publisher", "info"),
-            ("klamm_server=DEBUG", "klamm_http::listener", "debug"),
         ] {
             assert_eq!(
                 levels(entries).effective_level(logger).to_string(),
                 expected,
                 "{entries}: {logger}"
             );
-        }
-    }
-
-    #[test]
-    fn a_module_is_listed_only_under_its_logger_name() {
-        for (target, logger) in [
-            ("klamm_node::self_healing", "klamm::self_healing"),
-            ("klamm_launcher::container", "klamm::container"),
-            ("klamm_logging", "klamm::logging"),
-            ("klamm_logging::writers", "klamm::logging::writers"),
-        ] {
-            let all = levels("klamm_log=OFF").all(&BTreeSet::from([target]));
-            assert_eq!(all.get(logger).map(String::as_str), Some("INFO"), "{target}");
-            assert!(!all.contains_key(target), "{target}");
         }
     }
 

@@ -1,19 +1,6 @@
 //! The names of the loggers, and the Kafka logger that corresponds to each Klamm module.
 
-use std::borrow::Cow;
 use std::collections::BTreeSet;
-
-/// Returns the name of the logger for the target of a log line.
-pub(super) fn logger_name(target: &str) -> Cow<'_, str> {
-    let rename = |(path, logger): &(&str, &'static str)| {
-        let modules = target.strip_prefix(path)?;
-        (modules.is_empty() || modules.starts_with(':')).then(|| format!("{logger}{modules}"))
-    };
-    match MOVED_LOGGERS.iter().find_map(rename) {
-        Some(name) => Cow::Owned(name),
-        None => Cow::Borrowed(target),
-    }
-}
 
 /// Returns whether the level of the logger `ancestor` applies to `logger`.
 pub(super) fn includes(ancestor: &str, logger: &str) -> bool {
@@ -47,42 +34,6 @@ pub(super) fn known_loggers(targets: impl Iterator<Item = &'static str>) -> BTre
     known
 }
 
-/// The crates and modules that log under another name; the first match applies. Operators use logger names in settings and log
-/// queries, so a module keeps its logger when it moves.
-const MOVED_LOGGERS: &[(&str, &str)] = &[
-    ("klamm_channels", "klamm_lifecycle"),
-    ("klamm_launcher", "klamm"),
-    ("klamm_logging", "klamm::logging"),
-    ("klamm_node", "klamm"),
-    ("klamm_replica::directories::disk", "klamm_replica"),
-    ("klamm_replica::directories", "klamm_replica"),
-    ("klamm_replica::fetcher::set_aside", "klamm_replica::set_aside"),
-    (
-        "klamm_replica::maintenance::missing_segments",
-        "klamm_replica::missing_segments",
-    ),
-    ("klamm_replica::metadata", "klamm_replica"),
-    (
-        "klamm_replica::partition::isr::follower_monitor",
-        "klamm_replica::follower_monitor",
-    ),
-    ("klamm_replica::partition::isr", "klamm_replica::isr"),
-];
-
-/// Maps a logger name to the other crates that its log level also applies to.
-pub(super) const ALIASES: [(&str, &[&str]); 2] = [
-    (
-        "klamm_driver",
-        &[
-            "klamm_coordinator_runtime",
-            "klamm_lifecycle",
-            "klamm_quorum",
-            "klamm_share_partitions",
-        ],
-    ),
-    ("klamm_server", &["klamm_http"]),
-];
-
 /// Klamm's modules, each with the logger of the Kafka class that has the same job. The longest matching module applies.
 const MODULES: &[(&str, &str)] = &[
     ("klamm", "kafka.Kafka$"),
@@ -91,7 +42,6 @@ const MODULES: &[(&str, &str)] = &[
         "klamm_coordinator_runtime",
         "org.apache.kafka.coordinator.common.runtime.CoordinatorRuntime",
     ),
-    ("klamm_driver", "kafka.server.BrokerServer"),
     ("klamm_http", "kafka.server.BrokerServer"),
     ("klamm_io", "kafka.server.BrokerServer"),
     ("klamm_lifecycle", "org.apache.kafka.server.BrokerLifecycleManager"),
