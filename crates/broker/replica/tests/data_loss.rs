@@ -256,7 +256,6 @@ fn a_killed_broker_ignores_the_epoch_file_of_an_earlier_release() {
         assert_eq!(previous_broker_epoch_at_startup(&mut broker), None);
         broker.kill_and_restart().await;
         assert_eq!(broker.read("orders", 0, 0, Isolation::ReadUncommitted), ["a", "b"]);
-        assert!(!broker.disk().exists(&obsolete).unwrap());
     });
 }
 

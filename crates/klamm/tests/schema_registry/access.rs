@@ -100,28 +100,26 @@ fn topic_acls_protect_subjects_and_changes_are_audited() {
 }
 
 #[test]
-fn a_producer_deletes_and_configures_subjects_only_under_the_legacy_rule() {
-    for (is_legacy, producer_status) in [(false, 403), (true, 200)] {
-        let node = start_with_authorizer(&format!("klamm.schema.registry.legacy.acls={is_legacy}"));
-        node.run("acls --add --allow-principal User:producer --producer --topic orders");
-        node.run("acls --add --allow-principal User:owner --operation AlterConfigs --topic orders --cluster");
-        let [producer, owner] = ["producer", "owner"].map(|user| set_password(&node, user, "hidden-1"));
-        producer.register("orders-value", "AVRO", r#""int""#);
-        let level = json!({"compatibility": "FULL"});
-        assert_eq!(owner.put("/config", &level).0, 200);
-        assert_eq!(owner.put("/mode/orders-value", &json!({"mode": "READONLY"})).0, 200);
-        assert_eq!(owner.get("/mode/orders-value").0, 200);
-        assert_eq!(owner.delete("/subjects/orders-value").0, 403);
-        for (status, body) in [
-            producer.put("/mode/orders-value", &json!({"mode": "READWRITE"})),
-            producer.delete("/mode/orders-value"),
-            producer.put("/config/orders-value", &level),
-            producer.delete("/config/orders-value"),
-            producer.delete("/subjects/orders-value/versions/1"),
-            producer.delete("/subjects/orders-value?permanent=true"),
-        ] {
-            assert_eq!(status, producer_status, "{body}");
-        }
+fn a_producer_neither_deletes_nor_configures_subjects() {
+    let node = start_with_authorizer("");
+    node.run("acls --add --allow-principal User:producer --producer --topic orders");
+    node.run("acls --add --allow-principal User:owner --operation AlterConfigs --topic orders --cluster");
+    let [producer, owner] = ["producer", "owner"].map(|user| set_password(&node, user, "hidden-1"));
+    producer.register("orders-value", "AVRO", r#""int""#);
+    let level = json!({"compatibility": "FULL"});
+    assert_eq!(owner.put("/config", &level).0, 200);
+    assert_eq!(owner.put("/mode/orders-value", &json!({"mode": "READONLY"})).0, 200);
+    assert_eq!(owner.get("/mode/orders-value").0, 200);
+    assert_eq!(owner.delete("/subjects/orders-value").0, 403);
+    for (status, body) in [
+        producer.put("/mode/orders-value", &json!({"mode": "READWRITE"})),
+        producer.delete("/mode/orders-value"),
+        producer.put("/config/orders-value", &level),
+        producer.delete("/config/orders-value"),
+        producer.delete("/subjects/orders-value/versions/1"),
+        producer.delete("/subjects/orders-value?permanent=true"),
+    ] {
+        assert_eq!(status, 403, "{body}");
     }
 }
 

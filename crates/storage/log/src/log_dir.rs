@@ -101,12 +101,6 @@ impl LogDir {
         clean_shutdown::write(self.disk.as_ref(), &self.path, broker_epoch)
     }
 
-    /// Removes the file in which earlier releases kept the broker epoch of a running broker. The file is never read, so a
-    /// failure to remove it is harmless.
-    pub fn remove_obsolete_files(&self) {
-        let _ = self.disk.remove_file(&self.path.join(OBSOLETE_BROKER_EPOCH_FILE_NAME));
-    }
-
     /// Reads a checkpoint. A corrupt checkpoint is treated as empty, which is safe: recovery starts at the first
     /// offset, the log starts at its first segment, and replication establishes the high watermark again.
     pub fn read_checkpoint(&self, checkpoint: OffsetCheckpoint) -> Result<Offsets> {
@@ -217,4 +211,3 @@ pub(crate) fn check_is_present(disk: &dyn Disk, path: &Path) -> Result<()> {
 }
 
 const LOCK_FILE_NAME: &str = ".lock";
-const OBSOLETE_BROKER_EPOCH_FILE_NAME: &str = ".klamm_broker_epoch";

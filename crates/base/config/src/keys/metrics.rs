@@ -124,8 +124,6 @@ keys! {
             "NONE", "BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE",
         ]))
         .internal();
-    /// Whether Write on a topic also allows deleting and configuring its subjects, as in Klamm 0.3.
-    KLAMM_SCHEMA_REGISTRY_LEGACY_ACLS: bool = low("klamm.schema.registry.legacy.acls", "false").internal();
     /// Origins of the web applications that may call the schema registry (CORS), as scheme://host:port; * lets every site read.
     KLAMM_SCHEMA_REGISTRY_ACCESS_CONTROL_ALLOW_ORIGIN: Vec<String> =
         low("klamm.schema.registry.access.control.allow.origin", "").set_of(&[]).internal();

@@ -125,7 +125,6 @@ impl Directory {
         if !*is_marker_removed {
             self.log_dir.take_clean_shutdown()?;
             self.found.lock().rewrite_stale_checkpoints(&self.log_dir)?;
-            self.log_dir.remove_obsolete_files();
             *is_marker_removed = true;
         }
         Ok(())

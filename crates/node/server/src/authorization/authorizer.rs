@@ -30,8 +30,6 @@ pub struct Authorization(Arc<Inner>, Option<Arc<AuthorizationCounts>>);
 struct Inner {
     authorizer: Authorizer,
     services: ServicePermissions,
-    /// The value of `klamm.schema.registry.legacy.acls`.
-    has_legacy_subject_acls: bool,
     metadata: MetadataCache,
     audit: Audit,
     /// Whether this node has already logged that it denied another node's request because the metadata was not loaded yet.
@@ -74,7 +72,6 @@ impl Authorization {
         let inner = |authorizer| Inner {
             authorizer,
             services: ServicePermissions::new(config),
-            has_legacy_subject_acls: config.get(keys::KLAMM_SCHEMA_REGISTRY_LEGACY_ACLS),
             metadata,
             audit,
             has_logged_early_denial: AtomicBool::new(false),
@@ -152,10 +149,6 @@ impl AclSubject {
     pub(super) fn is_node_service(&self) -> bool {
         let metadata = &self.identity.authorization.0.metadata;
         self.service.is_some() && self.decide_cluster_action(&metadata.load().image.acls).allows()
-    }
-
-    pub(super) fn has_legacy_subject_acls(&self) -> bool {
-        self.identity.authorization.0.has_legacy_subject_acls
     }
 
     pub(crate) fn check(

@@ -55,12 +55,6 @@ impl SubjectAccess {
         }
     }
 
-    /// Checks an operation on the subject's topic, for which Write suffices under the rule of Klamm 0.3.
-    fn check_change(&self, operation: Operation, subject: &str) -> bool {
-        let alternative = self.client.has_legacy_subject_acls().then_some(Operation::Write);
-        self.check(operation, alternative, Some(topic_of_subject(subject)))
-    }
-
     fn allows(&self, operation: Operation, topic: Option<&str>) -> bool {
         let resource = topic.map_or(Resource::Cluster, Resource::Topic);
         self.client
@@ -91,11 +85,11 @@ impl klamm_registry::Access for SubjectAccess {
     }
 
     fn can_delete(&self, subject: &str) -> bool {
-        self.check_change(Operation::Delete, subject)
+        self.check(Operation::Delete, None, Some(topic_of_subject(subject)))
     }
 
     fn can_configure(&self, subject: &str) -> bool {
-        self.check_change(Operation::AlterConfigs, subject)
+        self.check(Operation::AlterConfigs, None, Some(topic_of_subject(subject)))
     }
 
     fn can_configure_contexts(&self) -> bool {

@@ -78,9 +78,6 @@ impl SetAsideFiles {
                     written_at: Some(if entry.modified.0 < 0 { now } else { entry.modified }),
                 };
                 self.files.lock().entry(dir.join(&entry.name)).or_insert(file);
-            } else if entry.name == ELECTION_HISTORY {
-                // A failure only leaves an unused file.
-                let _ = self.context.io.disk.remove_file(&dir.join(&entry.name));
             }
         }
         self.scanned.lock().insert(dir.to_owned());
@@ -147,5 +144,3 @@ impl SetAsideFiles {
 
 /// The maximum number of files per log directory, which holds because each file counts as at least its share of the space.
 const FILES_MAX: u64 = 16_384;
-/// A file of release 0.4.0. After a downgrade, an outdated copy would turn reassigned logs into strays.
-const ELECTION_HISTORY: &str = "clean-elections";
