@@ -4,8 +4,6 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::{error, fmt};
 
-use rustix::io::Errno;
-
 use crate::FileHandle;
 
 /// The payload of the `io::Error` that a send returns if it cannot read a file. A file that is shorter than the region to
@@ -27,7 +25,7 @@ impl FileReadError {
         Arc::ptr_eq(&self.file, file)
     }
 
-    fn wrap(file: &FileHandle, source: io::Error) -> io::Error {
+    pub(super) fn wrap(file: &FileHandle, source: io::Error) -> io::Error {
         let file = file.clone();
         io::Error::new(source.kind(), Self { file, source })
     }
@@ -46,21 +44,5 @@ pub(super) fn read_region(file: &FileHandle, buffer: &mut [u8], position: u64) -
     match file.read_exact_at(buffer, position) {
         Err(error) if error.kind() != ErrorKind::UnexpectedEof => Err(FileReadError::wrap(file, error)),
         result => result,
-    }
-}
-
-/// Determines whether the file or the socket caused a `sendfile` error, because the system call does not report which side
-/// failed.
-pub(super) fn classify_sendfile_error(file: &FileHandle, position: u64, error: io::Error) -> io::Error {
-    let is_file_error = match Errno::from_io_error(&error) {
-        Some(Errno::IO) => true,
-        Some(Errno::PIPE | Errno::CONNRESET) => false,
-        // Other errors, such as ETIMEDOUT, can come from the socket or a network file system, so test the file with a read.
-        _ => file.read_at(&mut [0], position).is_err(),
-    };
-    if is_file_error {
-        FileReadError::wrap(file, error)
-    } else {
-        error
     }
 }

@@ -2,11 +2,12 @@
 //!
 //! Large regions go from the page cache to the socket with `sendfile`. Small ones are copied and sent with the adjacent
 //! parts, because a system call costs more than the copy. Sending never blocks on the disk if the caller has prefetched
-//! cold ranges.
+//! cold ranges. If `sendfile` fails, as it does on some file systems and in some sandboxes, the rest of the region is copied.
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::ops::Range;
 use std::os::fd::BorrowedFd;
+use std::sync::Once;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use rustix::io::Errno;
@@ -14,7 +15,7 @@ use rustix::net::SendAncillaryBuffer;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
-use super::file_read_error::{classify_sendfile_error, read_region};
+use super::file_read_error::{FileReadError, read_region};
 use crate::FileHandle;
 use crate::platform::{SEND_FLAGS, SEND_MORE, SENDFILE_BYTES_MAX, send_file};
 
@@ -95,9 +96,7 @@ async fn send_gathered(socket: Destination<'_>, parts: &[Part<'_>]) -> io::Resul
             Part::Bytes(bytes) => gathered.borrow(socket, bytes).await?,
             Part::File { file, position, len } => match file.file_descriptor() {
                 Some(descriptor) if len > COPIED_REGION_BYTES_MAX => {
-                    gathered.flush(socket).await?;
-                    gathered.remaining_bytes -= len;
-                    send_region(socket, file, descriptor, position, len).await?;
+                    gathered.transfer(socket, file, descriptor, position, len).await?;
                 }
                 _ => gathered.copy(socket, file, position, len).await?,
             },
@@ -194,8 +193,36 @@ impl<'a> GatherBuffer<'a> {
         Ok(())
     }
 
-    /// Copies a file region into the buffer. A large region, which is copied only if the file has no file descriptor, is
-    /// processed in chunks.
+    /// Sends the gathered bytes, and then a file region with `sendfile`. Copies the bytes that `sendfile` fails to send.
+    async fn transfer(
+        &mut self,
+        socket: Destination<'_>,
+        file: &FileHandle,
+        descriptor: BorrowedFd<'_>,
+        position: u64,
+        len: u64,
+    ) -> io::Result<()> {
+        self.flush(socket).await?;
+        let mut unsent = position..position.checked_add(len).ok_or(ErrorKind::InvalidInput)?;
+        let outcome = send_region(socket, descriptor, &mut unsent).await;
+        self.remaining_bytes -= unsent.start - position;
+        let Err(error) = outcome else { return Ok(()) };
+        match Errno::from_io_error(&error) {
+            Some(Errno::IO) => Err(FileReadError::wrap(file, error)),
+            None | Some(Errno::PIPE | Errno::CONNRESET) => Err(error),
+            // `sendfile` does not report which side failed. If the file or the socket is broken, the copy fails there too.
+            Some(_) => {
+                self.copy(socket, file, unsent.start, unsent.end - unsent.start).await?;
+                self.flush(socket).await?;
+                static LOGGED: Once = Once::new();
+                LOGGED.call_once(|| tracing::info!(%error, "sendfile failed; copying such records through a buffer"));
+                Ok(())
+            }
+        }
+    }
+
+    /// Copies a file region into the buffer. A large region, which is copied only if `sendfile` is unavailable, is processed
+    /// in chunks.
     async fn copy(
         &mut self,
         socket: Destination<'_>,
@@ -280,23 +307,16 @@ async fn send_slices(socket: Destination<'_>, mut slices: &mut [IoSlice<'_>], mo
     Ok(())
 }
 
-async fn send_region(
-    socket: Destination<'_>,
-    file: &FileHandle,
-    descriptor: BorrowedFd<'_>,
-    mut position: u64,
-    len: u64,
-) -> io::Result<()> {
-    let end = position.checked_add(len).ok_or(ErrorKind::InvalidInput)?;
-    while position < end {
-        let step = (end - position).min(SENDFILE_BYTES_MAX) as usize;
-        let send = || send_file(socket.socket, descriptor, &mut position, step);
-        let sent = when_writable(socket, send).await;
-        match sent.map_err(|error| classify_sendfile_error(file, position, error))? {
+/// Sends a file region with `sendfile`, and removes the sent bytes from `unsent`, even if it fails.
+async fn send_region(socket: Destination<'_>, descriptor: BorrowedFd<'_>, unsent: &mut Range<u64>) -> io::Result<()> {
+    while !unsent.is_empty() {
+        let step = (unsent.end - unsent.start).min(SENDFILE_BYTES_MAX) as usize;
+        let send = || send_file(socket.socket, descriptor, &mut unsent.start, step);
+        match when_writable(socket, send).await? {
             // The file was truncated after a header declared its length, so the frame cannot be completed.
             0 => return Err(ErrorKind::UnexpectedEof.into()),
             // Yield, because a fast receiver would otherwise occupy this thread for the whole region.
-            sent if sent == step && position < end => tokio::task::yield_now().await,
+            sent if sent == step && !unsent.is_empty() => tokio::task::yield_now().await,
             _ => {}
         }
     }
