@@ -15,7 +15,6 @@ use std::any::Any;
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::io;
-use std::num::NonZero;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::{Arc, OnceLock};
 use std::thread;
@@ -56,7 +55,7 @@ impl DiskThreads {
     /// The compute pool has one thread per CPU, the quorum pool has [`QUORUM_THREADS`], and the search pool has
     /// [`SEARCH_THREADS`].
     pub fn start(threads: usize, queue: usize) -> io::Result<Self> {
-        let cpu_count = thread::available_parallelism().map_or(1, NonZero::get);
+        let cpu_count = crate::real::cpu_count::available_cores();
         Ok(Self(Kind::Pool {
             jobs: Pool::start("klamm-disk", threads, queue, false)?,
             quorum: Pool::start("klamm-quorum", QUORUM_THREADS, queue, false)?,

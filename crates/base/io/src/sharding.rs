@@ -6,7 +6,6 @@
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
-use std::num::NonZero;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{LazyLock, OnceLock};
@@ -135,7 +134,7 @@ impl<K, V> Deref for ShardedMapGuard<'_, K, V> {
 /// Returns the maximum number of instances in a [`Striped`].
 pub fn stripe_count() -> usize {
     static COUNT: LazyLock<usize> = LazyLock::new(|| {
-        let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
+        let cores = crate::real::cpu_count::available_cores();
         (cores * STRIPES_PER_CORE).min(STRIPES_MAX)
     });
     *COUNT

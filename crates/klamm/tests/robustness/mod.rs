@@ -9,4 +9,6 @@
 mod file_descriptors;
 mod misbehaving_clients;
 mod node;
+#[cfg(target_os = "linux")]
+mod restricted_hosts;
 mod write_failures;

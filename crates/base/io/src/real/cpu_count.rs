@@ -26,8 +26,9 @@ pub(crate) fn warn_if_limited(environment: &ProcessEnvironment, usable: usize) {
     }
 }
 
-fn available_cores() -> usize {
-    std::thread::available_parallelism().map_or(1, NonZero::get)
+/// Returns the cores that the CPU set and the cgroup's CPU quota allow. The standard library would round the quota down.
+pub(crate) fn available_cores() -> usize {
+    crate::platform::cpu_limit().unwrap_or_else(|| std::thread::available_parallelism().map_or(1, NonZero::get))
 }
 
 fn choose(variable: Option<&str>, available: usize, open_files_max: usize) -> io::Result<usize> {

@@ -4,7 +4,6 @@
 //! provide it.
 
 use std::fs;
-use std::num::NonZero;
 use std::time::Duration;
 
 use klamm_types::Timestamp;
@@ -32,7 +31,7 @@ impl ProcessMetrics {
     /// Returns the process's CPU time divided by the number of cores that it may use. The result grows as fast as real time
     /// while the process uses all its cores.
     pub fn cpu_time_per_core() -> Duration {
-        let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
+        let cores = crate::real::cpu_count::available_cores();
         let cpu = clock_gettime(ClockId::ProcessCPUTime);
         Duration::new(cpu.tv_sec.unsigned_abs(), u32::try_from(cpu.tv_nsec).unwrap_or(0))
             / u32::try_from(cores).unwrap_or(u32::MAX)

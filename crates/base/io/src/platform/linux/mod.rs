@@ -7,7 +7,7 @@ mod process;
 mod socket;
 mod syscalls;
 
-pub(crate) use cgroup::memory_limit;
+pub(crate) use cgroup::{cpu_limit, memory_limit};
 pub(crate) use file::*;
 pub(crate) use page_cache::{dirty_bytes_max, is_cached};
 pub use process::*;

@@ -35,6 +35,10 @@ pub(crate) fn highest_open_files_limit(limit: Rlimit) -> Option<u64> {
     limit.maximum.or(limit.current.map(|current| current.max(OPEN_MAX)))
 }
 
+pub(crate) fn cpu_limit() -> Option<usize> {
+    None
+}
+
 pub(crate) fn memory_limit() -> Option<u64> {
     None
 }
