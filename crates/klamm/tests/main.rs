@@ -23,6 +23,7 @@ mod kerberos;
 mod listeners;
 mod log_directories;
 mod logging;
+mod metadata_permissions;
 mod mirror;
 mod node_services;
 mod oauth;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use klamm_config::{NodeConfig, Properties};
 use klamm_io::Io;
 use klamm_log::{LogDir, LogError, MetaProperties};
-use klamm_quorum::METADATA_LOG_DIR;
+use klamm_quorum::{METADATA_LOG_DIR, restrict_metadata_access};
 use klamm_types::Uuid;
 
 use crate::disk_wait::run_disk_step;
@@ -149,6 +149,7 @@ fn lock_and_identify(io: &Io, path: &Path, properties: MetaProperties) -> Result
     }
     // A frozen file system blocks only writes, so write once while a delay is still reported. A later write reports any error.
     let _ = log_dir.touch_reserve();
+    restrict_metadata_access(&*io.disk, path);
     let id = ensure_directory_id(io, &log_dir, properties).map_err(log_dir_error)?;
     Ok(LockedDirectory {
         log_dir: Arc::new(log_dir),

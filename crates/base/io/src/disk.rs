@@ -44,6 +44,12 @@ pub trait Disk: Send + Sync + Debug {
     /// `ErrorKind::WouldBlock` if another process holds the lock.
     fn lock(&self, path: &Path) -> io::Result<Lock>;
 
+    /// Removes the permissions of the users who are neither the owner of `path` nor in its group. The files that
+    /// [`Disk::open`] later creates in such a directory deny those users too.
+    fn deny_other_users(&self, _path: &Path) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Returns whether a call under `dir` counts as not having returned. The simulator's only thread cannot block in a call.
     fn simulates_hang(&self, _dir: &Path) -> bool {
         false
@@ -219,6 +225,8 @@ pub enum OpenMode {
     ReadWrite,
     /// Opens a file for reading and writing, and creates an empty file if it does not exist.
     Create,
+    /// Like `Create`, but only the owner and the group can access a new file.
+    CreatePrivate,
     /// Creates a file for reading and writing. Fails with `ErrorKind::AlreadyExists` if the file exists.
     CreateNew,
 }

@@ -79,4 +79,4 @@ impl BootstrapMetadata {
 }
 
 pub(crate) const DEFAULT_SOURCE: &str = "the default bootstrap";
-const FILE_NAME: &str = "bootstrap.checkpoint";
+pub(crate) const FILE_NAME: &str = "bootstrap.checkpoint";

@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -37,10 +37,13 @@ impl Disk for RealDisk {
         match mode {
             OpenMode::Read | OpenMode::ReadWrite => {}
             OpenMode::Create => {
-                options.create(true);
+                options.create(true).mode(inherited_mode(path));
+            }
+            OpenMode::CreatePrivate => {
+                options.create(true).mode(READ_WRITE & !OTHER_USERS);
             }
             OpenMode::CreateNew => {
-                options.create_new(true);
+                options.create_new(true).mode(inherited_mode(path));
             }
         }
         Ok(Arc::new(RealFile(options.open(path).log_exhaustion()?)))
@@ -147,6 +150,15 @@ impl Disk for RealDisk {
             total: stat.f_blocks.saturating_mul(stat.f_frsize),
             usable: stat.f_bavail.saturating_mul(stat.f_frsize),
         })
+    }
+
+    fn deny_other_users(&self, path: &Path) -> io::Result<()> {
+        assert_may_use_disk();
+        let mode = fs::metadata(path)?.mode();
+        if mode & OTHER_USERS == 0 {
+            return Ok(());
+        }
+        fs::set_permissions(path, fs::Permissions::from_mode(mode & !OTHER_USERS))
     }
 
     fn open_files_max(&self) -> usize {
@@ -291,6 +303,16 @@ pub fn raise_open_files_limit() -> io::Result<usize> {
     Ok(RealDisk.open_files_max())
 }
 
+/// Returns the mode of a new file before the umask applies. The file denies other users if its directory does.
+fn inherited_mode(path: &Path) -> u32 {
+    let directory = path.parent().and_then(|directory| fs::metadata(directory).ok());
+    if directory.is_some_and(|directory| directory.mode() & OTHER_USERS == 0) {
+        READ_WRITE & !OTHER_USERS
+    } else {
+        READ_WRITE
+    }
+}
+
 /// Returns the metadata of a directory entry, following symbolic links as Kafka does. Returns `None` for a subdirectory, to
 /// save a system call.
 fn file_metadata(entry: &fs::DirEntry) -> io::Result<Option<fs::Metadata>> {
@@ -314,6 +336,10 @@ fn modified(file: &fs::Metadata) -> Timestamp {
     )
 }
 
+/// Read and write permission for all users.
+const READ_WRITE: u32 = 0o666;
+/// The permissions of the users who are neither the owner nor in the group.
+const OTHER_USERS: u32 = 0o007;
 /// Read and write permission for the owner only.
 const OWNER_ONLY: u32 = 0o600;
 /// The maximum number of slices per `pwritev` call on Linux and macOS.

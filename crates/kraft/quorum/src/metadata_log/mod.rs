@@ -106,6 +106,7 @@ impl MetadataLog {
     ) -> Result<Self, QuorumError> {
         let dir = metadata_dir.join(METADATA_LOG_DIR);
         io.disk.create_dir_all(&dir)?;
+        crate::restrict_metadata_access(&*io.disk, metadata_dir);
         io.disk.sync_dir(metadata_dir)?;
         let recovery_point = RecoveryPoint::open(io.disk.clone(), &dir, may_vote)?;
         let commit_file = CommitFile::read(io.disk.clone(), &dir)?;

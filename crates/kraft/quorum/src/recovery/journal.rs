@@ -98,6 +98,7 @@ impl Journal {
         }
         let files = partial.join(METADATA_LOG_DIR);
         disk.create_dir_all(&files)?;
+        crate::restrict_metadata_access(disk, metadata_dir);
         // Skip the indexes, which are large sparse files that every start rebuilds.
         let entries = disk.list(&log_dir)?;
         for entry in entries

@@ -53,7 +53,7 @@ impl SnapshotWriter {
         content: SnapshotHeaderSpec,
         now: Timestamp,
     ) -> Result<Self, QuorumError> {
-        let file = disk.open(&partial, OpenMode::Create);
+        let file = disk.open(&partial, OpenMode::CreatePrivate);
         let file = file.map_err(QuorumError::writing(&partial))?;
         file.set_len(0).map_err(QuorumError::writing(&partial))?;
         let mut writer = Self {

@@ -256,7 +256,7 @@ impl Disk for SimDisk {
         // Opening an existing file does not count as a modifying operation, so it cannot trigger an injected power loss.
         let op = match mode {
             OpenMode::Read | OpenMode::ReadWrite => DiskOp::Read,
-            OpenMode::Create | OpenMode::CreateNew => DiskOp::Open,
+            OpenMode::Create | OpenMode::CreatePrivate | OpenMode::CreateNew => DiskOp::Open,
         };
         let inode = self.run(op, path, &[], |state, _| {
             let inode = match state.tree.find(path) {
