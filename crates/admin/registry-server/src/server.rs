@@ -83,6 +83,13 @@ impl RegistryServer {
         };
         let mut response = self.encode(response);
         self.origins.add_headers(&head, response.headers_mut());
+        if head.uri.path().ends_with("/v1/metadata/id")
+            && let Ok(cluster_id) = HeaderValue::from_str(&self.parts.cluster_id)
+        {
+            response
+                .headers_mut()
+                .insert(klamm_config::REGISTRY_CLUSTER_ID_HEADER, cluster_id);
+        }
         self.metrics.record(
             operation,
             response.status().as_u16(),

@@ -1,7 +1,8 @@
 //! Finds the schema registry: the one at a specified URL, or else the one that the brokers serve.
 //!
 //! The brokers' registry has the cluster's users, so it receives the Kafka client's credentials over TLS or loopback. Any
-//! other registry or route receives them only with `basic.auth.credentials.source=SASL_INHERIT`.
+//! other registry or route receives them only with `basic.auth.credentials.source=SASL_INHERIT`. In both cases, the
+//! transport withholds them from an HTTP URL that no broker of this cluster serves.
 
 use std::collections::BTreeSet;
 
@@ -25,7 +26,8 @@ pub(crate) struct RegistryLocator {
 }
 
 pub(crate) enum Discovery<'a> {
-    Url(&'a str),
+    /// A specified URL, and the cluster whose credentials it can inherit.
+    Url(&'a str, Option<&'a Admin>),
     Brokers(BrokerRegistries<'a>),
 }
 
@@ -56,7 +58,7 @@ impl RegistryLocator {
 
     pub(crate) async fn discover<'a>(&'a self, admin: Option<&'a Admin>) -> Result<Discovery<'a>, Failure> {
         let Some(admin) = admin.filter(|_| self.url.is_none()) else {
-            return Ok(Discovery::Url(self.url.as_deref().unwrap_or_default()));
+            return Ok(Discovery::Url(self.url.as_deref().unwrap_or_default(), admin));
         };
         let mut urls = Vec::new();
         let mut topics = BTreeSet::new();
@@ -80,7 +82,11 @@ impl RegistryLocator {
 
     pub(crate) async fn connect(&self, discovery: Discovery<'_>) -> Result<RegistryClient, Failure> {
         let brokers = match discovery {
-            Discovery::Url(url) => return self.client(url, self.always_inherits()),
+            Discovery::Url(url, Some(admin)) if self.always_inherits() => {
+                let cluster_id = admin.client.metadata(Some(&[])).await?.cluster_id.unwrap_or_default();
+                return self.client(url, &cluster_id, true);
+            }
+            Discovery::Url(url, _) => return self.client(url, "", self.always_inherits()),
             Discovery::Brokers(brokers) => brokers,
         };
         let cluster_id = brokers.admin.describe_cluster(false).await?.cluster_id;
@@ -121,7 +127,7 @@ impl RegistryLocator {
 
     /// Checks the cluster ID, because behind a port mapping the configured port can belong to another cluster's registry.
     async fn verify(&self, url: &str, cluster_id: &str, inherits: bool) -> Result<RegistryClient, Failure> {
-        let client = self.client(url, inherits)?;
+        let client = self.client(url, cluster_id, inherits)?;
         match client.request(Method::GET, "/v1/metadata/id", None).await {
             Ok(body) if body["scope"]["clusters"]["kafka-cluster"] == *cluster_id => Ok(client),
             Ok(_) => bail!("{url} belongs to another cluster"),
@@ -134,7 +140,7 @@ impl RegistryLocator {
     }
 
     /// Creates a client. If it `inherits`, the Kafka client supplies the TLS settings and credentials that the registry's keys omit.
-    fn client(&self, url: &str, inherits: bool) -> Result<RegistryClient, Failure> {
+    fn client(&self, url: &str, cluster_id: &str, inherits: bool) -> Result<RegistryClient, Failure> {
         let given = client_properties::resolve(&self.io, &self.properties)?;
         let mut properties = given.clone();
         properties.set(URL_KEY, url);
@@ -154,9 +160,9 @@ impl RegistryLocator {
         let mut endpoints = Endpoints::from_properties(&self.io, &properties).map_err(Failure::Message)?;
         if inherits && !endpoints.has_credentials() {
             if let Some((user, password)) = self.security.sasl.as_ref().and_then(|sasl| sasl.user_and_password()) {
-                endpoints.set_password(user, password);
+                endpoints.inherit_password(cluster_id, user, password);
             } else if let Some(tokens) = &self.security.tokens {
-                endpoints.set_token_source(tokens.clone());
+                endpoints.inherit_tokens(cluster_id, tokens.clone());
             }
         }
         Ok(RegistryClient::new(

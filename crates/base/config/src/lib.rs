@@ -85,7 +85,9 @@ pub use overridden_settings::overridden_file_settings;
 pub use properties::{Properties, PropertiesError, Property};
 pub use quorum_voters::{HostPort, parse_bootstrap_servers, parse_voters};
 pub use reference::configuration_reference;
-pub use registry_listeners::{REGISTRY_LISTENER, RegistryAuthentication, registry_sasl_listeners};
+pub use registry_listeners::{
+    REGISTRY_CLUSTER_ID_HEADER, REGISTRY_LISTENER, RegistryAuthentication, registry_sasl_listeners,
+};
 pub use schema_validation::{SchemaValidation, SubjectStrategy};
 pub use secrets::{has_printable_key, hide_secrets, unprintable_keys_warning};
 pub use self_healing::SelfHealingConfig;

@@ -9,6 +9,9 @@ use crate::node::NodeConfig;
 /// The schema registry's listener name, as in `listener.name.registry.ssl.keystore.location`.
 pub const REGISTRY_LISTENER: &str = "REGISTRY";
 
+/// The header with which a broker's registry names its cluster in every response to `/v1/metadata/id`, even before authentication.
+pub const REGISTRY_CLUSTER_ID_HEADER: &str = "klamm-cluster-id";
+
 /// Whether the clients of the schema registry must authenticate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RegistryAuthentication {

@@ -4,6 +4,7 @@
 //! configure the connections to the brokers. An error message never quotes a URL or credentials.
 
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -21,6 +22,8 @@ pub struct Endpoints {
     pub(crate) urls: Vec<RegistryUrl>,
     pub(crate) tls: SslSettings,
     credentials: Option<Credentials>,
+    /// The ID of the Kafka cluster whose client has supplied the credentials, or `None` if they are the registry's own.
+    pub(crate) credentials_cluster_id: Option<String>,
     /// The headers that select a cluster and an identity pool in Confluent Cloud.
     cloud_headers: Vec<(&'static str, String)>,
 }
@@ -29,6 +32,8 @@ pub struct Endpoints {
 pub(crate) struct RegistryUrl {
     /// The URL without credentials or a trailing slash.
     pub(crate) base: String,
+    /// Whether a Klamm broker of the credentials' cluster serves this URL, once a response has shown it.
+    pub(crate) is_served_by_cluster: OnceLock<bool>,
     credentials: Option<Credentials>,
 }
 
@@ -57,6 +62,7 @@ impl Endpoints {
             urls,
             tls: SslSettings::new(&prefixed),
             credentials: Credentials::from_properties(io, properties, &prefixed)?,
+            credentials_cluster_id: None,
             cloud_headers: CLOUD_HEADERS.into_iter().filter_map(cloud_header).collect(),
         })
     }
@@ -65,12 +71,16 @@ impl Endpoints {
         self.credentials.is_some() || self.urls.iter().any(|url| url.credentials.is_some())
     }
 
-    pub fn set_password(&mut self, user: &str, password: &Password) {
+    /// Uses the password of a Kafka client. Without TLS, only the registry of the cluster `cluster_id` receives it.
+    pub fn inherit_password(&mut self, cluster_id: &str, user: &str, password: &Password) {
         self.credentials = Some(Credentials::basic(format!("{user}:{}", password.value()).as_bytes()));
+        self.credentials_cluster_id = Some(cluster_id.to_owned());
     }
 
-    pub fn set_token_source(&mut self, tokens: TokenSource) {
+    /// Like [`Self::inherit_password`], for OAuth tokens.
+    pub fn inherit_tokens(&mut self, cluster_id: &str, tokens: TokenSource) {
         self.credentials = Some(Credentials::OAuth(tokens));
+        self.credentials_cluster_id = Some(cluster_id.to_owned());
     }
 
     /// Returns the headers that authenticate a request to `url`.
@@ -110,7 +120,11 @@ impl RegistryUrl {
         let has_valid_port = uri.port_u16().is_some() || uri.authority()?.as_str() == host;
         let user_info: Vec<u8> = percent_decode_str(user_info).collect();
         let credentials = (!user_info.is_empty()).then(|| Credentials::basic(&user_info));
-        (has_valid_port && !base.contains(['?', '#'])).then_some(Self { base, credentials })
+        (has_valid_port && !base.contains(['?', '#'])).then_some(Self {
+            base,
+            is_served_by_cluster: OnceLock::new(),
+            credentials,
+        })
     }
 }
 

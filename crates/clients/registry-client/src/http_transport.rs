@@ -1,14 +1,15 @@
 //! Sends requests to the first available URL of a registry.
 //!
 //! Requests go only to the configured URLs: a record or a schema supplies just the ID, subject or version in the path, and
-//! redirects are not followed.
+//! redirects are not followed. Credentials that are inherited from a Kafka client go only to an HTTPS URL, or to a registry
+//! that has identified itself as a broker of that client's cluster.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
-use hyper::{Method, StatusCode, Uri};
+use hyper::{HeaderMap, Method, StatusCode, Uri};
 use klamm_config::Properties;
 use klamm_http_client::HttpClient;
 use klamm_io::{Io, Monotonic, time};
@@ -107,16 +108,22 @@ impl HttpTransport {
             )))
         };
         let uri = format!("{}{path}", url.base).parse::<Uri>().map_err(invalid)?;
-        let mut headers = self.endpoints.headers(url).await.map_err(AttemptError::Transient)?;
+        let sends_credentials = self
+            .may_receive_credentials(url)
+            .await
+            .map_err(AttemptError::Transient)?;
+        let mut headers = HeaderMap::new();
+        if sends_credentials {
+            headers = self.endpoints.headers(url).await.map_err(AttemptError::Transient)?;
+        }
         if !body.is_empty() {
             headers.insert(
                 CONTENT_TYPE,
                 HeaderValue::from_static("application/vnd.schemaregistry.v1+json"),
             );
         }
-        // The caller's shorter timeout covers the connection and the response together.
-        let client = HttpClient::new(&self.io, uri, self.endpoints.tls.clone(), 2 * self.options.timeout);
-        let response = client
+        let response = self
+            .client(uri)
             .call(method, headers, body, self.options.response_bytes_max)
             .await;
         let response = response.map_err(AttemptError::Transient)?;
@@ -126,12 +133,49 @@ impl HttpTransport {
         let error = RegistryError::from_response(response.status(), response.body());
         let prefix = self.options.key_prefix;
         Err(if response.status() == StatusCode::UNAUTHORIZED {
-            AttemptError::Unauthenticated(format!("{error}; check {prefix}{USER_INFO_KEY} or {prefix}{TOKEN_KEY}"))
+            let advice = if sends_credentials {
+                "check"
+            } else {
+                "without TLS, only the cluster's own registry receives the Kafka credentials, so use an https URL, or set"
+            };
+            AttemptError::Unauthenticated(format!(
+                "{error}; {advice} {prefix}{USER_INFO_KEY} or {prefix}{TOKEN_KEY}"
+            ))
         } else if error.is_unavailable() {
             AttemptError::Transient(error.to_string())
         } else {
             AttemptError::Final(error)
         })
+    }
+
+    /// Returns whether requests to `url` may carry the credentials. The cluster ID in the body of `/v1/metadata/id` would not
+    /// do as evidence, because another vendor's registry on the same cluster reports it too.
+    async fn may_receive_credentials(&self, url: &RegistryUrl) -> Result<bool, String> {
+        let cluster_id = self.endpoints.credentials_cluster_id.as_deref();
+        let Some(cluster_id) = cluster_id.filter(|_| !url.base.starts_with("https://")) else {
+            return Ok(true);
+        };
+        if let Some(is_served) = url.is_served_by_cluster.get() {
+            return Ok(*is_served);
+        }
+        let uri = format!("{}/v1/metadata/id", url.base).parse::<Uri>();
+        let client = self.client(uri.map_err(|error| error.to_string())?);
+        let bytes_max = self.options.response_bytes_max;
+        let response = client
+            .call(Method::GET, HeaderMap::new(), Bytes::new(), bytes_max)
+            .await?;
+        let reported = response.headers().get(klamm_config::REGISTRY_CLUSTER_ID_HEADER);
+        let is_served = reported.is_some_and(|reported| reported == cluster_id);
+        // A server error can come from a proxy whose registry is restarting.
+        if !response.status().is_server_error() {
+            let _ = url.is_served_by_cluster.set(is_served);
+        }
+        Ok(is_served)
+    }
+
+    fn client(&self, uri: Uri) -> HttpClient {
+        // The caller's shorter timeout covers the connection and the response together.
+        HttpClient::new(&self.io, uri, self.endpoints.tls.clone(), 2 * self.options.timeout)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::PermissionsExt;
 
-use klamm_testkit::{PipedNode, combined_output, failure_output, output, wait_until};
+use klamm_testkit::{CLUSTER_ID, PipedNode, SchemaRegistry, combined_output, failure_output, output, wait_until};
 use serde_json::{Value, json};
 
 use super::shell::{ORDER_SCHEMA, Shell};
@@ -12,9 +12,13 @@ use crate::tls::CertificateAuthority;
 
 /// Starts a node, and selects a profile for its super user. Returns the options for a profile, and the registry's URL.
 fn start(shell: &Shell) -> (PipedNode, String, String) {
+    start_with_registry_scheme(shell, "https")
+}
+
+fn start_with_registry_scheme(shell: &Shell, scheme: &str) -> (PipedNode, String, String) {
     let dir = &shell.path("");
     let port = reserve_port_pairs(2);
-    let registry = format!("https://127.0.0.1:{}", port + 3);
+    let registry = format!("{scheme}://127.0.0.1:{}", port + 3);
     let listeners = format!("PLAINTEXT://127.0.0.1:{port},SASL_SSL://127.0.0.1:{}", port + 2);
     let properties = format!(
         "listeners={listeners},CONTROLLER://127.0.0.1:{}\nadvertised.listeners={listeners}\n\
@@ -102,6 +106,47 @@ fn one_login_serves_the_brokers_and_their_registry_but_no_other_address() {
         .unwrap()
         .assert_lacks("canary");
     shell.check_failure("topic list", "SECRET");
+}
+
+#[test]
+fn without_tls_only_the_brokers_own_registry_receives_the_kafka_password() {
+    /// The header for `admin:canary`.
+    const KAFKA_CREDENTIALS: &str = "Basic YWRtaW46Y2FuYXJ5";
+    let shell = Shell::new();
+    let (_node, options, own_url) = start_with_registry_scheme(&shell, "http");
+    shell.run("schema create orders-value order.avsc");
+    let create = |registry: &str| {
+        shell.pipe(
+            "canary",
+            &format!("profile create other --replace {options} --user admin --registry {registry}"),
+        )
+    };
+    success_output(&create(&own_url));
+    shell.run("schema list").assert_contains("orders-value");
+
+    // Another vendor's registry on the same cluster, which responds only if it receives the Kafka password.
+    let foreign = SchemaRegistry::start();
+    foreign.set_response("/subjects", json!([]));
+    foreign.set_response(
+        "/v1/metadata/id",
+        json!({"scope": {"clusters": {"kafka-cluster": CLUSTER_ID}}}),
+    );
+    success_output(&create(&foreign.url));
+    foreign.require_authorization(KAFKA_CREDENTIALS);
+    shell.check_failure(
+        "schema list",
+        "only the cluster's own registry receives the Kafka credentials",
+    );
+    shell.check_failure("export - --only schemas", "only the cluster's own registry");
+    failure_output(&create(&foreign.url)).assert_contains("basic.auth.user.info");
+    shell.run("schema list -X basic.auth.user.info=admin:canary");
+
+    let (with_tls, certificate) = SchemaRegistry::start_with_tls();
+    with_tls.set_response("/subjects", json!([]));
+    with_tls.require_authorization(KAFKA_CREDENTIALS);
+    shell.write("registry.pem", &certificate);
+    let trust = "-X schema.registry.ssl.truststore.type=PEM -X schema.registry.ssl.truststore.location=registry.pem";
+    success_output(&create(&format!("{} {trust}", with_tls.url)));
 }
 
 #[test]

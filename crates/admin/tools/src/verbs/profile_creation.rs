@@ -41,7 +41,7 @@ pub(super) struct CreateArgs {
     /// The SASL mechanism [default: the SCRAM mechanism that works]
     #[arg(long, requires = "user", ignore_case = true, value_parser = [SHA_256, SHA_512, "PLAIN"])]
     mechanism: Option<String>,
-    /// The schema registry, which receives the same credentials [default: the brokers' own]
+    /// The schema registry, which receives the same credentials if it uses HTTPS or is the brokers' own [default: the brokers' own]
     #[arg(long, value_name = "URL")]
     registry: Option<String>,
     /// Any other client property; can be repeated
