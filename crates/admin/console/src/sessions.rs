@@ -165,13 +165,9 @@ impl Sessions {
         let outcome = match (&authenticated, self.users.role_of(user, LoginMethod::SingleSignOn)) {
             (Ok(_), Some(role)) => Ok(self.start(peer, user, role, None)),
             (Ok(_), None) => {
-                // A first entry in that list would lock out the users of single sign-on who are in the password lists.
-                let place = if self.users.has_single_sign_on_users() {
-                    "in klamm.console.oidc.users"
-                } else {
-                    "as one"
-                };
-                let reason = format!("User:{user} is not a console user. An administrator must list you {place}.");
+                let reason = format!(
+                    "User:{user} is not a console user. An administrator must list you in klamm.console.oidc.users."
+                );
                 Err(Failure::new(StatusCode::FORBIDDEN, reason))
             }
             (Err(failure), _) => Err(failure.clone()),

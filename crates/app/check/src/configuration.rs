@@ -144,6 +144,15 @@ fn validate(source: LocalSource<'_>, properties: &Properties) -> Result<(NodeCon
 /// Returns the properties without the setting that causes `error`, or `None` if no removable setting causes it.
 fn without_cause(source: LocalSource<'_>, properties: &Properties, error: &ConfigError) -> Option<Properties> {
     let names = properties.iter().map(|property| property.key.as_str());
+    let user_lists = [keys::KLAMM_CONSOLE_OIDC_USERS, keys::KLAMM_CONSOLE_OIDC_READ_ONLY_USERS];
+    if user_lists.iter().any(|key| error.message().contains(key.name())) {
+        // The console's login settings need each other, so removing only one would cause errors that the node does not have.
+        let mut reduced = properties.clone();
+        for key in names.filter(|key| key.starts_with("klamm.console.")) {
+            reduced.remove(key);
+        }
+        return Some(reduced);
+    }
     let mut suspects =
         Vec::from_iter(names.filter(|key| error.message().contains(key) && !IDENTITY_KEYS.contains(key)));
     // Try the longest key first, because an error about `config.providers.vault.class` also contains `config.providers`.

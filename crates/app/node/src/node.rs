@@ -244,6 +244,11 @@ pub fn unsupported_settings(config: &NodeConfig) -> Vec<StartError> {
     if config.is_controller() && migration.is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
         errors.push(StartError::ZooKeeperMigration);
     }
+    errors.extend(
+        klamm_config::unencrypted_login_errors(config)
+            .into_iter()
+            .map(StartError::from),
+    );
     errors
 }
 

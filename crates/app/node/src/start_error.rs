@@ -24,6 +24,8 @@ pub enum StartError {
          migration with Kafka 3.9, which includes removing this key."
     )]
     ZooKeeperMigration,
+    #[error(transparent)]
+    Config(#[from] klamm_config::ConfigError),
     #[error(
         "{} belongs to a ZooKeeper-mode broker, so a new controller would start without its topics. Migrate the cluster with \
          Kafka 3.9, or use an empty directory. If it is already migrated, set version=1 and node.id in meta.properties.",

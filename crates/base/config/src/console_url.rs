@@ -78,8 +78,9 @@ pub(crate) fn error(config: &NodeConfig) -> Option<ConfigError> {
         Some(_) if url.is_none() => {
             "Single sign-on needs klamm.console.url. Set it to the URL at which browsers reach the console."
         }
-        Some(_) if users.is_empty() => {
-            "Single sign-on admits only listed users. List them in klamm.console.oidc.users."
+        Some(_) if !users.has_single_sign_on_users() => {
+            "Single sign-on admits only the users in klamm.console.oidc.users and klamm.console.oidc.read.only.users, and both \
+             are empty. List its users there, and remove them from the lists of password users."
         }
         Some(_) if discovery_url.is_some_and(|url| !url.split('?').next().is_some_and(is_safe)) => {
             "klamm.console.oidc.discovery.url accepts only an https URL, or an http URL on the loopback interface."

@@ -1,8 +1,7 @@
 //! The lists of console users, and the role that they give a user.
 //!
 //! A list admits its users by only one [`LoginMethod`], because the names of the identity provider and the SCRAM users are
-//! managed separately. The exception is a configuration without a list for single sign-on, as in release 0.4.0, in which the
-//! password lists admit both methods.
+//! managed separately.
 
 use crate::error::ConfigError;
 use crate::node::NodeConfig;
@@ -53,8 +52,7 @@ impl ConsoleUsers {
         self.password_users().next().is_some()
     }
 
-    /// Returns whether single sign-on has its own lists.
-    pub fn has_single_sign_on_users(&self) -> bool {
+    pub(crate) fn has_single_sign_on_users(&self) -> bool {
         self.single_sign_on_users().next().is_some()
     }
 
@@ -65,18 +63,18 @@ impl ConsoleUsers {
 
     /// Returns the role of an authenticated user, or `None` if no list admits the user by this method.
     pub fn role_of(&self, user: &str, method: LoginMethod) -> Option<ConsoleRole> {
-        let is_read_only = match method {
-            LoginMethod::Password => return self.password_role(user),
-            LoginMethod::SingleSignOn if self.has_single_sign_on_users() => {
-                let is_named = self.single_sign_on_users().any(|listed| listed == user);
-                let entry = if is_named { user } else { ANY_USER };
-                self.single_sign_on_users().find(|listed| *listed == entry)?;
-                contains(&self.single_sign_on_read_only, entry)
-            }
-            LoginMethod::SingleSignOn => self.password_role(user)?.is_read_only,
-        };
+        match method {
+            LoginMethod::Password => self.password_role(user),
+            LoginMethod::SingleSignOn => self.single_sign_on_role(user),
+        }
+    }
+
+    fn single_sign_on_role(&self, user: &str) -> Option<ConsoleRole> {
+        let is_named = self.single_sign_on_users().any(|listed| listed == user);
+        let entry = if is_named { user } else { ANY_USER };
+        self.single_sign_on_users().find(|listed| *listed == entry)?;
         Some(ConsoleRole {
-            is_read_only,
+            is_read_only: contains(&self.single_sign_on_read_only, entry),
             is_limited_by_acls: self.has_authorizer,
         })
     }
@@ -103,37 +101,27 @@ impl ConsoleUsers {
     }
 }
 
-/// Returns an error if a list for single sign-on is invalid.
-pub(crate) fn error(config: &NodeConfig) -> Option<ConfigError> {
-    let has_authorizer = !config.get(keys::AUTHORIZER_CLASS_NAME).is_empty();
+/// Returns the errors of the lists for single sign-on, including the settings that grant more than those lists suggest.
+pub(crate) fn errors(config: &NodeConfig) -> Vec<ConfigError> {
     let prefix = config.get(keys::KLAMM_CONSOLE_OIDC_USER_PREFIX).unwrap_or_default();
-    let check = |key: Key<Vec<String>>| {
-        let users = config.get(key);
-        let name = key.name();
-        if users.iter().any(|user| user.starts_with("User:")) {
-            Some(format!(
-                "{name} accepts only user names, such as alice,bob. Remove the User: prefix."
-            ))
-        } else if contains(&users, ANY_USER) && !has_authorizer && !config.console_listeners().is_empty() {
-            Some(format!(
-                "* in {name} needs an authorizer, because every account of the identity provider could otherwise read every \
-                 topic. Set authorizer.class.name, or list the users by name."
-            ))
-        } else {
-            let user = users
+    let lists = [keys::KLAMM_CONSOLE_OIDC_USERS, keys::KLAMM_CONSOLE_OIDC_READ_ONLY_USERS];
+    let mut messages = Vec::from_iter(
+        lists
+            .iter()
+            .filter_map(|key| describe_invalid_entry(config, *key, &prefix)),
+    );
+    if !config.console_listeners().is_empty() {
+        messages.extend(
+            lists
                 .iter()
-                .find(|user| *user != ANY_USER && !user.starts_with(&prefix))?;
-            Some(format!(
-                "{user} in {name} can match no account, because klamm.console.oidc.user.prefix is {prefix}. Write {prefix}{user}."
-            ))
-        }
-    };
-    check(keys::KLAMM_CONSOLE_OIDC_USERS)
-        .or_else(|| check(keys::KLAMM_CONSOLE_OIDC_READ_ONLY_USERS))
-        .map(ConfigError::new)
+                .filter_map(|key| describe_unsafe_wildcard(config, *key, &prefix)),
+        );
+        messages.extend(describe_password_logins(config, &prefix));
+    }
+    messages.into_iter().map(ConfigError::new).collect()
 }
 
-/// Returns the warnings about single sign-on that has no effect or grants more than its user lists suggest.
+/// Returns the warnings about single sign-on that has no effect, and about list entries that probably match no account.
 pub(crate) fn warnings(config: &NodeConfig) -> Vec<String> {
     let issuer = config.get(keys::KLAMM_CONSOLE_OIDC_ISSUER);
     if issuer.is_none_or(|issuer| issuer.is_empty()) || !config.is_broker() {
@@ -145,21 +133,56 @@ pub(crate) fn warnings(config: &NodeConfig) -> Vec<String> {
                 .to_owned(),
         ];
     }
-    let users = ConsoleUsers::new(config);
-    let prefix = config.get(keys::KLAMM_CONSOLE_OIDC_USER_PREFIX).unwrap_or_default();
-    let passwords = describe_password_logins(config, &users, &prefix);
-    passwords
-        .into_iter()
-        .chain(describe_wildcard(config, &users, &prefix))
-        .chain(describe_patterns(config))
-        .collect()
+    describe_patterns(config)
 }
 
-/// Reports the users of single sign-on who can also log in with a password, to which no ACLs would apply.
-fn describe_password_logins(config: &NodeConfig, users: &ConsoleUsers, prefix: &str) -> Option<String> {
+fn describe_invalid_entry(config: &NodeConfig, key: Key<Vec<String>>, prefix: &str) -> Option<String> {
+    let users = config.get(key);
+    let name = key.name();
+    if users.iter().any(|user| user.starts_with("User:")) {
+        return Some(format!(
+            "{name} accepts only user names, such as alice,bob. Remove the User: prefix."
+        ));
+    }
+    let user = users
+        .iter()
+        .find(|user| *user != ANY_USER && !user.starts_with(prefix))?;
+    Some(format!(
+        "{user} in {name} can match no account, because klamm.console.oidc.user.prefix is {prefix}. Write {prefix}{user}."
+    ))
+}
+
+/// Reports the settings with which `*` gives an unknown account the rights of another principal, or all rights.
+fn describe_unsafe_wildcard(config: &NodeConfig, key: Key<Vec<String>>, prefix: &str) -> Option<String> {
+    if !contains(&config.get(key), ANY_USER) {
+        return None;
+    }
+    let allows_everyone = config.properties().get("allow.everyone.if.no.acl.found");
+    let problem = if config.get(keys::AUTHORIZER_CLASS_NAME).is_empty() {
+        "needs an authorizer, because every account of the identity provider could otherwise read every topic. Set \
+         authorizer.class.name"
+    } else if allows_everyone.is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
+        "lets every account of the identity provider use every resource that has no ACL. Remove \
+         allow.everyone.if.no.acl.found"
+    } else if prefix.is_empty() {
+        "needs a prefix, because an account with the name of a super user or an application would get its rights. Set \
+         klamm.console.oidc.user.prefix and use the prefixed names in the lists and ACLs"
+    } else {
+        return None;
+    };
+    Some(format!("* in {} {problem}, or list the users by name.", key.name()))
+}
+
+/// Reports the users of single sign-on who could also log in with a password, to which no ACLs would apply. Every name with
+/// the prefix belongs to the identity provider.
+fn describe_password_logins(config: &NodeConfig, prefix: &str) -> Option<String> {
+    let users = ConsoleUsers::new(config);
+    if !users.has_single_sign_on_users() || config.get(keys::KLAMM_CONSOLE_OIDC_REQUIRED) {
+        return None;
+    }
     let is_account = |user: &str| {
-        let is_listed = users.single_sign_on_users().any(|listed| listed == user);
-        user.starts_with(prefix) && (is_listed || !prefix.is_empty() || !users.has_single_sign_on_users())
+        let has_prefix = !prefix.is_empty() && user.starts_with(prefix);
+        has_prefix || users.single_sign_on_users().any(|listed| listed == user)
     };
     let mut exposed: Vec<&str> = users
         .password_users()
@@ -168,32 +191,14 @@ fn describe_password_logins(config: &NodeConfig, users: &ConsoleUsers, prefix: &
         .collect();
     exposed.sort_unstable();
     exposed.dedup();
-    (!exposed.is_empty() && !config.get(keys::KLAMM_CONSOLE_OIDC_REQUIRED)).then(|| {
+    (!exposed.is_empty()).then(|| {
         format!(
-            "The single sign-on users {} can also log in to the console with a SCRAM password, which bypasses the identity \
-             provider and their ACLs. Move the users of single sign-on from klamm.console.users, klamm.console.acl.users and \
-             klamm.console.read.only.users to klamm.console.oidc.users and klamm.console.oidc.read.only.users.",
+            "The single sign-on users {} could also log in to the console with a SCRAM password, which bypasses the identity \
+             provider and their ACLs. Remove them from klamm.console.users and klamm.console.read.only.users, and list them \
+             only in klamm.console.oidc.users or klamm.console.oidc.read.only.users.",
             exposed.join(", ")
         )
     })
-}
-
-/// Reports the settings with which `*` gives an unknown account the rights of another principal, or all rights.
-fn describe_wildcard(config: &NodeConfig, users: &ConsoleUsers, prefix: &str) -> Option<String> {
-    let allows_everyone = config.properties().get("allow.everyone.if.no.acl.found");
-    let claim = config.get(keys::KLAMM_CONSOLE_OIDC_USER_CLAIM);
-    let danger = if !users.single_sign_on_users().any(|listed| listed == ANY_USER) {
-        return None;
-    } else if allows_everyone.is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
-        "allow.everyone.if.no.acl.found lets each of them use every resource without ACLs. List the users by name."
-    } else if prefix.is_empty() && !["email", "oid", "sub"].contains(&claim.as_str()) {
-        "one with the name of a super user or an application gets its rights. Set klamm.console.oidc.user.prefix."
-    } else {
-        return None;
-    };
-    Some(format!(
-        "* admits every account of the identity provider to the console, and {danger}"
-    ))
 }
 
 /// Reports the entries that look like a pattern or like several names. An account may have such a name, so they are no errors.
@@ -269,20 +274,25 @@ mod tests {
                     klamm.console.oidc.client.id=c\nklamm.console.oidc.user.claim=preferred_username\n";
         for (settings, expected) in [
             ("users=admin oidc.users=alice", ""),
-            ("users=alice oidc.users=alice", "users alice can also log in"),
+            ("users=alice", "admits only the users in klamm.console.oidc.users"),
+            ("acl.users=*", "admits only the users in klamm.console.oidc.users"),
+            ("users=alice oidc.users=alice", "users alice could also log in"),
+            ("acl.users=alice oidc.users=alice", ""),
+            ("users=alice oidc.users=alice oidc.required=true", ""),
             (
                 "users=sso-alice oidc.read.only.users=sso-bob oidc.user.prefix=sso-",
-                "users sso-alice can also log in",
+                "users sso-alice could also log in",
             ),
             (
                 "oidc.users=* oidc.read.only.users=alice oidc.user.prefix=sso-",
                 "Write sso-alice.",
             ),
-            ("oidc.users=*", "Set klamm.console.oidc.user.prefix."),
+            ("oidc.users=*", "Set klamm.console.oidc.user.prefix"),
+            ("oidc.read.only.users=* oidc.user.claim=sub", "needs a prefix"),
             ("oidc.users=* oidc.user.prefix=sso-", ""),
             (
                 "oidc.users=* oidc.user.prefix=sso- \nallow.everyone.if.no.acl.found=true",
-                "List the users by name.",
+                "Remove allow.everyone.if.no.acl.found",
             ),
             ("oidc.users=alice listeners=", "there is no console"),
         ] {
@@ -323,13 +333,9 @@ mod tests {
     }
 
     #[test]
-    fn the_password_lists_admit_single_sign_on_only_if_it_has_no_list() {
+    fn each_list_admits_only_its_own_login_method() {
         use LoginMethod::{Password, SingleSignOn};
-        check(
-            ["alice", "bob", "carol", "", ""],
-            SingleSignOn,
-            ["acls", "read acls", "acls", "none"],
-        );
+        check(["alice", "bob", "carol", "", ""], SingleSignOn, ["none"; 4]);
         check(
             ["alice", "bob", "*", "dave", ""],
             SingleSignOn,

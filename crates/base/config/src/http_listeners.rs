@@ -12,6 +12,7 @@ use crate::keys;
 use crate::listeners::SecurityProtocol;
 use crate::node::NodeConfig;
 use crate::quorum_voters::{HostPort, parse_host_port};
+use crate::registry_listeners::RegistryAuthentication;
 
 /// One address of the console or the schema registry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,6 +20,8 @@ pub struct HttpEndpoint {
     pub address: HostPort,
     /// Whether to use TLS, with the `ssl.*` keys of the listener [`CONSOLE_LISTENER`] or [`crate::REGISTRY_LISTENER`].
     pub has_tls: bool,
+    /// Whether the entry names its scheme. Only `http://` accepts credentials from other machines without TLS.
+    has_scheme: bool,
 }
 
 /// The console's listener name, as in `listener.name.console.ssl.keystore.location`.
@@ -54,7 +57,11 @@ pub(crate) fn parse_endpoints(key: &str, entries: &[String]) -> Result<Vec<HttpE
             Some(_) => return Err(ConfigError::invalid(key, entry, "The scheme should be http or https")),
         };
         let address = parse_address(key, entry)?;
-        Ok(HttpEndpoint { address, has_tls })
+        Ok(HttpEndpoint {
+            address,
+            has_tls,
+            has_scheme: scheme.is_some(),
+        })
     };
     entries.iter().map(parse).collect()
 }
@@ -144,6 +151,37 @@ pub(crate) fn schema_registry_error(config: &NodeConfig) -> Option<ConfigError> 
         return None;
     };
     Some(ConfigError::new(message))
+}
+
+/// Returns an error for each service that would receive credentials from other machines in clear text, although its settings
+/// neither request plain HTTP nor name a TLS proxy.
+///
+/// Parsing a [`NodeConfig`] does not apply this rule, because it would then discard the dynamic configs that secure a broker.
+pub fn unencrypted_login_errors(config: &NodeConfig) -> Vec<ConfigError> {
+    let has_tls_proxy = BaseUrl::of_console(config).is_some_and(|url| url.has_tls);
+    let registry_has_login = RegistryAuthentication::of(config) != RegistryAuthentication::Disabled;
+    let services = [
+        (
+            keys::KLAMM_CONSOLE_LISTENERS,
+            config.console_listeners(),
+            !has_tls_proxy,
+        ),
+        (
+            keys::KLAMM_SCHEMA_REGISTRY_LISTENERS,
+            config.registry_listeners(),
+            registry_has_login,
+        ),
+    ];
+    let exposed = services.into_iter().filter_map(|(key, endpoints, needs_tls)| {
+        let is_exposed = |endpoint: &&HttpEndpoint| !endpoint.has_scheme && !is_loopback(&endpoint.address.host);
+        let address = &endpoints.iter().find(is_exposed).filter(|_| needs_tls)?.address;
+        Some(ConfigError::new(format!(
+            "{address} in {} would receive passwords from other machines without encryption. Write https://{address}, or \
+             http://{address} if a TLS proxy or the network protects the connections.",
+            key.name()
+        )))
+    });
+    exposed.collect()
 }
 
 /// Returns a warning for a console setting that is valid but probably unintended.
@@ -258,8 +296,8 @@ mod tests {
             ("oidc.required=true", "needs klamm.console.oidc.issuer"),
             ("oidc.issuer=https://provider/", "needs klamm.console.oidc.client.id"),
             ("oidc.client.id=console", "needs klamm.console.url"),
-            ("url=https://a:8443", "admits only listed users"),
-            ("users=alice", "there is no console"),
+            ("url=https://a:8443", "admits only the users in"),
+            ("oidc.users=alice", "there is no console"),
         ] {
             settings += &format!("klamm.console.{setting}\n");
             check(&settings, expected);

@@ -71,7 +71,7 @@ pub use dynamic_listeners::{fixed_security_settings, is_security_key};
 pub use environment::{DEFAULT_CLUSTER_ID, Environment, property_key};
 pub use error::{ConfigError, ConfigErrors};
 pub use group::{GroupConfig, group_broker_synonym, validate_group};
-pub use http_listeners::{CONSOLE_LISTENER, HttpEndpoint, is_loopback};
+pub use http_listeners::{CONSOLE_LISTENER, HttpEndpoint, is_loopback, unencrypted_login_errors};
 pub use ignored_keys::{MSK_IAM_HANDLERS, check_client_properties, is_node_key};
 pub use jaas_file::JaasFile;
 pub use jvm_options::UnsupportedJvmOptions;

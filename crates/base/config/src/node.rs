@@ -99,7 +99,7 @@ impl NodeConfig {
         errors.extend(config.strimzi_agent_listeners().err());
         errors.extend(http_listeners::console_login_error(&config));
         errors.extend(crate::console_url::error(&config));
-        errors.extend(crate::console_users::error(&config));
+        errors.extend(crate::console_users::errors(&config));
         errors.extend(http_listeners::schema_registry_error(&config));
         errors.extend(registry_listeners::error(&config));
         if !errors.is_empty() {

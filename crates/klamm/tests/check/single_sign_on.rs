@@ -1,10 +1,12 @@
 //! Tests the findings about the console's single sign-on, against mock providers.
 
+use klamm_testkit::failure_output;
 use serde_json::json;
 
 use super::{TestNode, report};
 use crate::assertions::AssertText;
 use crate::console::Recipe;
+use crate::process::klamm;
 
 /// Checks a recipe with `changes`, in which `~` stands for `klamm.console.oidc.`.
 #[track_caller]
@@ -18,13 +20,6 @@ fn check(node: &TestNode, recipe: &Recipe, changes: &str, obstacles: &[&str]) ->
     report(&mut node.check(), obstacles)
 }
 
-/// Returns a recipe in the form of release 0.4.0.
-fn with_shared_list(heading: &str) -> Recipe {
-    let mut recipe = Recipe::start(heading);
-    recipe.properties = recipe.properties.replace("oidc.users", "users");
-    recipe
-}
-
 #[test]
 fn each_recipe_passes() {
     let node = TestNode::formatted();
@@ -34,16 +29,59 @@ fn each_recipe_passes() {
 }
 
 #[test]
-fn a_list_that_also_admits_passwords_causes_a_warning() {
-    const WARNING: &str = "can also log in";
+fn single_sign_on_that_grants_more_than_its_lists_is_an_obstacle_and_stops_the_node() {
+    const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
+                              super.users=User:ANONYMOUS\n";
     let node = TestNode::formatted();
-    let recipe = with_shared_list("Keycloak");
-    let text = check(&node, &recipe, "", &[]);
-    text.assert_contains(WARNING);
-    text.assert_contains("klamm.console.oidc.users");
-    check(&node, &recipe, "~users=sso-carol", &[]).assert_contains(WARNING);
-    for changes in ["~required=true", "klamm.console.users=admin"] {
-        check(&node, &recipe, changes, &[]).assert_lacks(WARNING);
+    let recipe = Recipe::start("Keycloak");
+    for (changes, remedy) in [
+        ("~users=\nklamm.console.users=sso-alice", "List its users there"),
+        (
+            "~users=\n~user.prefix=\nklamm.console.acl.users=*",
+            "List its users there",
+        ),
+        ("~users=*\n~user.prefix=", "Set klamm.console.oidc.user.prefix"),
+        (
+            "~users=*\nallow.everyone.if.no.acl.found=true",
+            "Remove allow.everyone.if.no.acl.found",
+        ),
+        ("klamm.console.users=sso-alice", "Remove them from klamm.console.users"),
+        (
+            "~users=*\nklamm.console.read.only.users=sso-eve",
+            "users sso-eve could also log in",
+        ),
+    ] {
+        check(&node, &recipe, &format!("{AUTHORIZER}{changes}"), &[remedy]);
+        failure_output(&klamm().arg("server").arg(node.file()).output().unwrap()).assert_contains(remedy);
+    }
+    for changes in [
+        "~users=*",
+        "klamm.console.users=admin",
+        "~required=true\nklamm.console.users=sso-alice",
+    ] {
+        check(&node, &recipe, &format!("{AUTHORIZER}{changes}"), &[]);
+    }
+}
+
+#[test]
+fn a_login_from_other_machines_without_tls_needs_an_explicit_scheme() {
+    let node = TestNode::formatted();
+    let address = format!("0.0.0.0:{}", node.port + 2);
+    for (key, login) in [
+        ("klamm.console.listeners", "klamm.console.users=alice"),
+        (
+            "klamm.schema.registry.listeners",
+            "klamm.schema.registry.authentication=required",
+        ),
+    ] {
+        let check = |scheme: &str| {
+            node.configure(&format!("{key}={scheme}{address}\n{login}"));
+            String::from_utf8(node.check().output().unwrap().stdout).unwrap()
+        };
+        let remedy = format!("Write https://{address}, or http://{address} if");
+        check("http://").assert_lacks(&remedy);
+        check("").assert_contains(&remedy);
+        failure_output(&klamm().arg("server").arg(node.file()).output().unwrap()).assert_contains(&remedy);
     }
 }
 
@@ -74,14 +112,14 @@ fn a_missing_trust_store_is_an_obstacle() {
         "~ssl.truststore.type=PEM\n~ssl.truststore.location={}",
         missing.display()
     );
-    check(&node, &with_shared_list("Keycloak"), &changes, &["missing.pem"])
+    check(&node, &Recipe::start("Keycloak"), &changes, &["missing.pem"])
         .assert_contains("klamm.console.oidc.ssl.truststore.location");
 }
 
 #[test]
 fn settings_that_the_provider_rejects_are_obstacles() {
     let node = TestNode::formatted();
-    let recipe = with_shared_list("Keycloak");
+    let recipe = Recipe::start("Keycloak");
     let other_realm = format!("~issuer={}/realms/other", recipe.provider.url());
     for (changes, obstacle, key) in [
         ("~scopes=groups", "Unknown scope <groups>", "oidc.scopes"),
@@ -107,7 +145,7 @@ fn settings_that_the_provider_rejects_are_obstacles() {
 #[test]
 fn the_email_claim_needs_a_provider_that_verifies_addresses() {
     let node = TestNode::formatted();
-    let check = |heading, obstacles: &[&str]| check(&node, &with_shared_list(heading), "~user.claim=email", obstacles);
+    let check = |heading, obstacles: &[&str]| check(&node, &Recipe::start(heading), "~user.claim=email", obstacles);
     check("Entra ID", &["email_verified"]).assert_contains("oid");
     for heading in ["Keycloak", "authentik"] {
         check(heading, &[]).assert_contains("email_verified");

@@ -159,11 +159,11 @@ fn each_recipe_logs_in_a_default_account_with_only_its_acls() {
 #[test]
 fn each_list_admits_its_users_by_only_one_way_of_logging_in() {
     let recipe = Recipe::start("Keycloak");
-    let console = recipe.start_console("klamm.console.users=sso-admin\nklamm.console.oidc.read.only.users=sso-carol");
+    let console = recipe.start_console("klamm.console.users=admin\nklamm.console.oidc.read.only.users=sso-carol");
     for user in ["sso-alice", "sso-carol"] {
         set_password(&console, user, "secret");
     }
-    User::log_in(&console, "sso-admin")
+    User::log_in(&console, "admin")
         .get("/topics/t/messages")
         .check(200, &[]);
     for user in ["sso-alice", "sso-carol"] {
@@ -193,31 +193,18 @@ fn each_list_admits_its_users_by_only_one_way_of_logging_in() {
     }
 }
 
-#[test]
-fn lists_that_admit_both_ways_of_logging_in_still_work_with_a_warning() {
-    let mut recipe = Recipe::start("Keycloak");
-    recipe.properties = recipe.properties.replace("oidc.users", "users");
-    let console = recipe.start_console("");
-    Browser::new(&console).log_in().check(303, &[]);
-    User::log_in(&console, "sso-alice")
-        .get("/topics/t/messages")
-        .check(200, &[]);
-    let log = &console.cluster.nodes[0].process.as_ref().unwrap().startup_log;
-    assert!(log.contains("sso-alice, sso-bob can also log in"), "{log}");
-}
-
-/// Returns the Keycloak recipe for a console without an authorizer, in the form of release 0.4.0.
-fn start_with_shared_list(extra: &str) -> (OidcProvider, ConsoleNode) {
+/// Starts a console without an authorizer from the Keycloak recipe.
+fn start_without_authorizer(extra: &str) -> (OidcProvider, ConsoleNode) {
     let Recipe {
         provider, properties, ..
     } = Recipe::start("Keycloak");
-    let properties = properties.replace("oidc.users", "users") + &extra.replace("PROVIDER", provider.url());
+    let properties = properties + &extra.replace("PROVIDER", provider.url());
     (provider, ConsoleNode::start(&properties))
 }
 
 #[test]
 fn a_failed_login_shows_the_reason_and_the_remedy() {
-    let (_, console) = start_with_shared_list("klamm.console.oidc.scopes=profile,script");
+    let (_, console) = start_without_authorizer("klamm.console.oidc.scopes=profile,script");
     let response = Browser::new(&console).log_in();
     response.check(
         403,
@@ -228,7 +215,7 @@ fn a_failed_login_shows_the_reason_and_the_remedy() {
         ],
     );
 
-    let (provider, console) = start_with_shared_list("klamm.console.oidc.user.claim=email");
+    let (provider, console) = start_without_authorizer("klamm.console.oidc.user.claim=email");
     let response = Browser::new(&console).log_in();
     response.check(503, &["email_verified", "such as preferred_username"]);
     provider.update(|profile| profile.client_secret = "rotated".to_owned());
@@ -241,7 +228,7 @@ fn a_failed_login_shows_the_reason_and_the_remedy() {
 
 #[test]
 fn logins_in_several_tabs_all_succeed() {
-    let (_, console) = start_with_shared_list("");
+    let (_, console) = start_without_authorizer("");
     let mut browser = Browser::new(&console);
     let pages = ["/topics", "/groups"];
     let callbacks = pages.map(|page| browser.authorize(page));
@@ -262,7 +249,7 @@ fn logins_in_several_tabs_all_succeed() {
 
 #[test]
 fn thirty_simultaneous_logins_succeed() {
-    let (provider, console) = start_with_shared_list("");
+    let (provider, console) = start_without_authorizer("");
     provider.update(|profile| profile.delay = Duration::from_millis(500));
     thread::scope(|scope| {
         for _ in 0..30 {
@@ -273,7 +260,7 @@ fn thirty_simultaneous_logins_succeed() {
 
 #[test]
 fn the_discovery_url_applies() {
-    let (provider, console) = start_with_shared_list("klamm.console.oidc.discovery.url=PROVIDER/metadata?appid=1");
+    let (provider, console) = start_without_authorizer("klamm.console.oidc.discovery.url=PROVIDER/metadata?appid=1");
     provider.update(|profile| profile.discovery_target = Some("/metadata?appid=1"));
     Browser::new(&console).log_in().check(303, &[]);
     provider.update(|profile| profile.issuer_path = "/other".to_owned());
@@ -283,14 +270,14 @@ fn the_discovery_url_applies() {
 #[test]
 fn the_client_authentication_method_applies() {
     let (provider, console) =
-        start_with_shared_list("klamm.console.oidc.client.authentication.method=client_secret_post");
+        start_without_authorizer("klamm.console.oidc.client.authentication.method=client_secret_post");
     provider.update(|profile| profile.expects_secret_in_form = true);
     Browser::new(&console).log_in().check(303, &[]);
 }
 
 #[test]
 fn the_clock_skew_applies() {
-    let (provider, console) = start_with_shared_list("klamm.console.oidc.clock.skew.seconds=600");
+    let (provider, console) = start_without_authorizer("klamm.console.oidc.clock.skew.seconds=600");
     provider.update(|profile| profile.id_token["nbf"] = json!(now() / 1000 + 500));
     Browser::new(&console).log_in().check(303, &[]);
     provider.update(|profile| profile.id_token["nbf"] = json!(now() / 1000 + 900));
@@ -301,7 +288,7 @@ fn the_clock_skew_applies() {
 #[test]
 fn a_token_needs_every_expected_claim() {
     let (provider, console) =
-        start_with_shared_list("klamm.console.oidc.expected.claims=hd=a.com,hd=b.com,roles=kafka");
+        start_without_authorizer("klamm.console.oidc.expected.claims=hd=a.com,hd=b.com,roles=kafka");
     for (domain, roles, status) in [
         (json!("a.com"), json!("kafka"), 303),
         (json!("b.com"), json!(["other", "kafka"]), 303),

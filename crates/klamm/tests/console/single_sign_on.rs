@@ -50,7 +50,7 @@ fn a_visitor_has_only_the_rights_of_the_principal_in_every_role() {
     let provider = IdentityProvider::start(600);
     let console = start(
         provider.url(),
-        "klamm.console.users=alice\nklamm.console.read.only.users=bob",
+        "klamm.console.oidc.users=alice\nklamm.console.oidc.read.only.users=bob",
     );
     console.run("acls --add --allow-principal User:* --operation All --topic t");
     for (user, produce_status) in [("alice", 200), ("bob", 403)] {
@@ -77,7 +77,7 @@ fn a_visitor_has_only_the_rights_of_the_principal_in_every_role() {
 #[test]
 fn an_invalid_token_or_state_starts_no_session() {
     let provider = IdentityProvider::start(600);
-    let console = start(provider.url(), "klamm.console.acl.users=*");
+    let console = start(provider.url(), "klamm.console.oidc.users=alice");
     for (overrides, expected) in [
         (json!({"iss": "https://other"}), "'iss'"),
         (json!({"aud": "other"}), "'aud'"),
@@ -119,7 +119,10 @@ fn the_trust_store_claim_prefix_lifetime_and_password_settings_apply() {
     let settings = settings
         .map(|setting| format!("klamm.console.oidc.{setting}\n"))
         .concat();
-    let console = start(provider.url(), &format!("{settings}klamm.console.acl.users=*"));
+    let console = start(
+        provider.url(),
+        &format!("{settings}klamm.console.oidc.users=*\nklamm.console.acl.users=*"),
+    );
     let log = &console.cluster.nodes[0].process.as_ref().unwrap().startup_log;
     assert!(log.contains("cannot load the provider's trust store"), "{log}");
     console

@@ -33,7 +33,7 @@ share.coordinator.state.topic.min.isr: {{ $minIsr }}
 {{- $_ := set $config "replica.selector.class" "org.apache.kafka.common.replica.RackAwareReplicaSelector" -}}
 {{- end -}}
 {{- if and (include "klamm.registryScheme" .) (not .isControllerOnly) -}}
-{{- $_ := set $config "klamm.schema.registry.listeners" (.Values.tls.enabled | ternary "https://0.0.0.0:8081" "0.0.0.0:8081") -}}
+{{- $_ := set $config "klamm.schema.registry.listeners" (.Values.tls.enabled | ternary "https://0.0.0.0:8081" "http://0.0.0.0:8081") -}}
 {{- /* Without SASL, clients are anonymous. The inter-broker listener's mutual TLS must not make the registry reject them. */ -}}
 {{- $authenticatesClients := .Values.sasl.enabled -}}
 {{- range $key, $value := .Values.config -}}
