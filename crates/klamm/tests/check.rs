@@ -369,6 +369,8 @@ fn a_node_that_variables_configure_is_checked_without_being_formatted() {
         "{text}"
     );
     format_storage(&node.file(), &[]);
+    report(&mut command, &[]);
+    command.env("CLUSTER_ID", "5L6g3nShT-eMCtK--X86sw");
     report(&mut command, &["The directories belong to cluster"]);
 }
 

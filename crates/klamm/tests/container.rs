@@ -91,11 +91,6 @@ fn a_container_starts_even_if_it_cannot_save_its_configuration() {
     let node = PipedNode::start(start.arg("--output").arg(container.path("missing/server.properties")));
     node.startup_log.assert_contains("not saving a copy");
     node.stop_cleanly();
-    assert!(
-        container
-            .read("data/meta.properties")
-            .contains("5L6g3nShT-eMCtK--X86sw")
-    );
 }
 
 #[test]

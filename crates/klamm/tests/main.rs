@@ -7,6 +7,7 @@ mod backup;
 mod balancing;
 mod check;
 mod clients;
+mod cluster_ids;
 mod command_line;
 mod completions;
 mod console;

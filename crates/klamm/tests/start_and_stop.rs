@@ -212,13 +212,15 @@ fn from_environment(data: &Path) -> Command {
 }
 
 #[test]
-fn a_node_configured_by_variables_defaults_to_the_cluster_id_of_kafkas_image() {
+fn a_node_configured_by_variables_generates_its_cluster_id_and_keeps_it() {
     let dir = tempfile::tempdir().unwrap();
-    let data = dir.path().join("data");
-    let node = PipedNode::start(&mut from_environment(&data));
-    let identity = std::fs::read_to_string(data.join("meta.properties")).unwrap();
-    identity.assert_contains("cluster.id=5L6g3nShT-eMCtK--X86sw");
-    node.stop();
+    let [first, second, restarted] = ["a", "b", "a"].map(|name| {
+        let data = dir.path().join(name);
+        PipedNode::start(&mut from_environment(&data)).stop();
+        crate::cluster_ids::stored_id(&data)
+    });
+    assert_ne!(first, second);
+    assert_eq!(first, restarted);
 }
 
 #[test]

@@ -6,7 +6,6 @@ services:
     ports:
       - 127.0.0.1:9092:9092
     environment:
-      CLUSTER_ID: q1Sh-9_ISia_zwGINzRvyQ
       KAFKA_NODE_ID: 1
       KAFKA_PROCESS_ROLES: broker,controller
       KAFKA_CONTROLLER_QUORUM_VOTERS: 1@localhost:19093

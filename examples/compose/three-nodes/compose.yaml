@@ -12,7 +12,6 @@ x-node: &node
     retries: 30
 
 x-environment: &environment
-  CLUSTER_ID: q1Sh-9_ISia_zwGINzRvyQ
   KAFKA_PROCESS_ROLES: broker,controller
   KAFKA_CONTROLLER_QUORUM_VOTERS: 1@kafka-1:19093,2@kafka-2:19093,3@kafka-3:19093
   KAFKA_CONTROLLER_LISTENER_NAMES: CONTROLLER

@@ -31,7 +31,6 @@ _DEFAULTS = {
     "transaction.state.log.num.partitions": 1,
     "transaction.state.log.replication.factor": 1,
 }
-_CLUSTER_ID = "5L6g3nShT-eMCtK--X86sw"
 
 
 class KlammError(RuntimeError):
@@ -120,7 +119,8 @@ class Broker:
         properties = self._directory / "server.properties"
         properties.write_text("".join(f"{_escape(key)}={_escape(value)}\n" for key, value in self.config.items()))
         if not (self.data_dir / "meta.properties").exists():
-            self._run("storage", "format", "--ignore-formatted", "-t", _CLUSTER_ID, "-c", str(properties))
+            cluster_id = self._run("storage", "random-uuid").strip()
+            self._run("storage", "format", "--ignore-formatted", "-t", cluster_id, "-c", str(properties))
         with (self._directory / "server.log").open("ab") as log:
             position = log.tell()
             self._process = subprocess.Popen(

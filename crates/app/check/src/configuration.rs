@@ -7,7 +7,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use klamm_config::{ConfigError, DEFAULT_CLUSTER_ID, Environment, NodeConfig, Properties, keys};
+use klamm_config::{ConfigError, Environment, NodeConfig, Properties, keys};
 use klamm_config_loader::{LocalSource, NodePropertiesError, read_node_properties, resolve_node_properties};
 use klamm_io::Io;
 use klamm_node::unsupported_settings;
@@ -18,7 +18,9 @@ use super::report::{Area, Report};
 /// The configuration of the node, without its rejected settings.
 pub(super) struct CheckedNode {
     pub(super) config: Arc<NodeConfig>,
-    /// The cluster ID with which the node formats new directories at startup. Only a node without a file does that.
+    /// Whether the node formats new directories at startup. Only a node without a file does that.
+    pub(super) formats_at_startup: bool,
+    /// The value of `CLUSTER_ID`, if the node formats new directories.
     pub(super) format_cluster_id: Option<String>,
 }
 
@@ -53,7 +55,7 @@ pub(super) fn load(io: &Io, options: &CheckOptions, report: &mut Report) -> Opti
     let source = LocalSource::new(io);
     let read = match &options.file {
         Some(file) => read_file(source, file).map(|properties| (properties, None)),
-        None => read_environment(source, report).map(|(properties, cluster_id)| (properties, Some(cluster_id))),
+        None => read_environment(source, report),
     };
     let remedy = "Pass the properties file that the node uses, or set the node's KAFKA_* variables.";
     let read = read.inspect_err(|problem| report.obstacle(Area::Configuration, problem, remedy));
@@ -72,6 +74,7 @@ pub(super) fn load(io: &Io, options: &CheckOptions, report: &mut Report) -> Opti
     report.finish(Area::Configuration);
     Some(CheckedNode {
         config: Arc::new(config),
+        formats_at_startup: options.file.is_none(),
         format_cluster_id,
     })
 }
@@ -93,7 +96,7 @@ fn read_file(source: LocalSource<'_>, file: &Path) -> Result<Properties, String>
 }
 
 /// Returns the properties and the cluster ID that the `KAFKA_*` variables define.
-fn read_environment(source: LocalSource<'_>, report: &mut Report) -> Result<(Properties, String), String> {
+fn read_environment(source: LocalSource<'_>, report: &mut Report) -> Result<(Properties, Option<String>), String> {
     let variables = source.environment.variables();
     let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
     let environment = Environment::from_variables(variables, &source).map_err(|error| error.to_string())?;
@@ -103,8 +106,7 @@ fn read_environment(source: LocalSource<'_>, report: &mut Report) -> Result<(Pro
     for warning in &environment.warnings {
         report.warning(Area::Configuration, warning, None);
     }
-    let cluster_id = environment.cluster_id.unwrap_or_else(|| DEFAULT_CLUSTER_ID.to_owned());
-    Ok((environment.properties, cluster_id))
+    Ok((environment.properties, environment.cluster_id))
 }
 
 /// Reports and removes rejected settings until the configuration is valid. Returns `None` if an error remains.

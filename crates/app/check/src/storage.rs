@@ -19,7 +19,7 @@ pub(super) fn check_directories(io: &Io, node: &CheckedNode, report: &mut Report
     let inspection = inspect_directories(io, config);
     for error in &inspection.errors {
         match error {
-            StartError::NotFormatted { path, .. } if node.format_cluster_id.is_some() => {
+            StartError::NotFormatted { path, .. } if node.formats_at_startup => {
                 let problem = format!(
                     "{} is not formatted, so the node will format it at startup.",
                     path.display()

@@ -2,6 +2,7 @@
 //!
 //! [`server`] does so for a properties file, [`dev`] for a developer's machine, and [`container`] for the container image.
 
+mod cluster_id;
 pub mod container;
 pub mod dev;
 mod dev_bucket;

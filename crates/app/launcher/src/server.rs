@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use klamm_config::config_providers::Resolved;
-use klamm_config::{ConfigErrors, DEFAULT_CLUSTER_ID, Environment, NodeConfig, ThreadCounts, non_default_settings};
+use klamm_config::{ConfigErrors, Environment, NodeConfig, ThreadCounts, non_default_settings};
 use klamm_config_loader::{LocalSource, read_node_properties, resolve_node_properties};
 use klamm_io::{Io, ProcessEnvironment, RealDisk, ServiceState, block_on, raise_open_files_limit};
 use klamm_logging as logging;
@@ -14,6 +14,7 @@ use klamm_node::{Node, NodeOptions, parse_override, port_in_use, run_disk_step};
 use klamm_quorum::{FormatError, FormatOptions, FormatStep, format_with_progress};
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::cluster_id;
 use crate::stop_signals::StopSignals;
 
 pub fn run(file: Option<&Path>, overrides: &[String]) -> anyhow::Result<()> {
@@ -231,10 +232,10 @@ fn config_from_environment(source: LocalSource<'_>, overrides: &[(String, String
         );
     }
     let config = node_config(&resolve_node_properties(source, environment.properties, overrides)?)?;
-    let cluster_id = environment.cluster_id.unwrap_or_else(|| {
-        tracing::warn!(target: "kafka.server.KafkaConfig", "CLUSTER_ID is not set, so it is {DEFAULT_CLUSTER_ID}, as in Kafka's images");
-        DEFAULT_CLUSTER_ID.to_owned()
-    });
+    let cluster_id = match environment.cluster_id {
+        Some(cluster_id) => cluster_id,
+        None => cluster_id::find_or_generate(&config)?,
+    };
     format_missing_directories(&config, &cluster_id, None, |line| logging::print_progress(&line))?;
     Ok(config)
 }
@@ -288,7 +289,7 @@ mod tests {
             root.path().display()
         );
         let config = NodeConfig::from_properties(&Properties::parse_text(&text).unwrap(), &[]).unwrap();
-        format_missing_directories(&config, DEFAULT_CLUSTER_ID, None, drop).unwrap();
+        format_missing_directories(&config, "MkU3OEVBNTcwNTJENDM2Qg", None, drop).unwrap();
         for directory in ["data", "metadata"] {
             assert!(root.path().join(directory).join("meta.properties").exists());
         }

@@ -287,8 +287,6 @@ pub fn property_key(variable: &str) -> Option<String> {
     (!key.is_empty()).then_some(key)
 }
 
-/// The cluster ID that the images use when `CLUSTER_ID` is not set.
-pub const DEFAULT_CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";
 /// Image-specific keys that name files in [`SECRETS_DIRECTORY`] and are translated to Kafka's keys.
 const STORE_KEYS: [&str; 5] = [
     "ssl.keystore.filename",

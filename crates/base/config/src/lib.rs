@@ -68,7 +68,7 @@ pub use describe::{
 pub use duration::duration_millis;
 pub use dynamic::{BrokerConfigs, is_secret_key, validate_broker};
 pub use dynamic_listeners::{fixed_security_settings, is_security_key};
-pub use environment::{DEFAULT_CLUSTER_ID, Environment, property_key};
+pub use environment::{Environment, property_key};
 pub use error::{ConfigError, ConfigErrors};
 pub use group::{GroupConfig, group_broker_synonym, validate_group};
 pub use http_listeners::{CONSOLE_LISTENER, HttpEndpoint, is_loopback, unencrypted_login_errors};

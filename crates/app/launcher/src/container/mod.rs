@@ -6,6 +6,7 @@
 //! chart uses `prepare` and `validate`. `setup` replaces the class `KafkaDockerWrapper`, which custom entry points call.
 
 mod configuration;
+mod installation_id;
 mod preparation;
 mod validation;
 pub(crate) mod variables;
@@ -18,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, bail};
-use klamm_config::{DEFAULT_CLUSTER_ID, NodeConfig, Properties};
+use klamm_config::{NodeConfig, Properties};
 use klamm_config_loader::{LocalSource, read_node_properties, resolve_node_properties};
 use klamm_io::{ProcessEnvironment, RealDisk};
 use klamm_log::MetaProperties;
@@ -27,7 +28,7 @@ use klamm_quorum::METADATA_LOG_DIR;
 use klamm_raft::ElectionState;
 
 use self::configuration::{ConfigFiles, ContainerConfig};
-use crate::server;
+use crate::{cluster_id, server};
 
 #[derive(clap::Subcommand, Debug)]
 pub enum ContainerStep {
@@ -47,7 +48,7 @@ pub enum ContainerStep {
         #[arg(long, value_name = "FILE")]
         output: PathBuf,
     },
-    /// Format the empty directories of a properties file with the ID in CLUSTER_ID
+    /// Format the empty directories of a properties file with the ID in CLUSTER_ID, or else with the voters' ID
     Format {
         #[arg(value_name = "FILE.properties")]
         file: PathBuf,
@@ -165,7 +166,7 @@ fn check_default_quorum(config: &NodeConfig, container: &ContainerConfig) -> any
     Ok(())
 }
 
-/// Formats the empty directories. If no cluster ID is set or stored, they get the images' default ID.
+/// Formats the empty directories. If no cluster ID is set or stored, the node obtains one together with the voters.
 fn format(config: &NodeConfig, container: &ContainerConfig) -> anyhow::Result<()> {
     let stored = MetaProperties::read(&RealDisk, Path::new(&config.metadata_log_dir()))?;
     if stored.is_none() && config.is_controller() && config.voters().is_empty() {
@@ -174,12 +175,10 @@ fn format(config: &NodeConfig, container: &ContainerConfig) -> anyhow::Result<()
              dynamic quorum, format the data directory with kafka-storage.sh before you start the container."
         );
     }
-    let cluster_id = container
-        .choose_cluster_id(stored.map(|stored| stored.cluster_id))
-        .unwrap_or_else(|| {
-            logging::print_progress(&format!("CLUSTER_ID is not set, so it is {DEFAULT_CLUSTER_ID}"));
-            DEFAULT_CLUSTER_ID.to_owned()
-        });
+    let cluster_id = match container.choose_cluster_id(stored.map(|stored| stored.cluster_id)) {
+        Some(cluster_id) => cluster_id,
+        None => cluster_id::find_or_generate(config)?,
+    };
     server::format_missing_directories(config, &cluster_id, None, |line| logging::print_progress(&line))?;
     Ok(())
 }

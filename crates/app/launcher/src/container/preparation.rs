@@ -3,6 +3,7 @@
 //! The wait has no time limit, so the step responds to liveness probes as a starting node does.
 
 use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use klamm_config::{HostPort, NodeConfig, Properties, parse_voters};
@@ -15,12 +16,17 @@ use klamm_node::{read_config, start_thread};
 use klamm_quorum::{Founding, FoundingPeer};
 use klamm_tls::SslSettings;
 
+use super::installation_id::{self, InstallationId};
+
 #[derive(clap::Args, Debug)]
 pub struct PrepareOptions {
     #[arg(value_name = "FILE.properties")]
     file: PathBuf,
-    #[arg(long, value_name = "ID")]
-    cluster_id: String,
+    #[arg(long, value_name = "ID", required_unless_present = "cluster_id_prefix")]
+    cluster_id: Option<String>,
+    /// Use the other nodes' cluster ID, or generate one for a new cluster. Either must start with this text
+    #[arg(long, value_name = "TEXT", conflicts_with = "cluster_id", value_parser = installation_id::parse_prefix)]
+    cluster_id_prefix: Option<String>,
     /// The metrics listeners of all controllers and brokers
     #[arg(long, value_name = "ID@HOST:PORT,...", value_delimiter = ',')]
     nodes: Vec<String>,
@@ -52,8 +58,10 @@ pub(super) fn run(options: &PrepareOptions) -> anyhow::Result<()> {
         environment: ProcessEnvironment::default(),
         ..io.clone()
     };
+    let known_id = crate::cluster_id::read_stored(&config).or_else(|| options.cluster_id.clone());
+    let reported_id = Arc::new(known_id.map_or_else(OnceLock::new, OnceLock::from));
     block_on(async {
-        serve_probes(&io, &config).await?;
+        serve_probes(&io, &config, &reported_id).await?;
         if let Some(path) = &options.pause_file
             && io.disk.exists(path)?
         {
@@ -62,9 +70,20 @@ pub(super) fn run(options: &PrepareOptions) -> anyhow::Result<()> {
                 time::sleep(PAUSE_POLL_INTERVAL).await;
             }
         }
+        let search = InstallationId {
+            config: &config,
+            prefix: options.cluster_id_prefix.as_deref().unwrap_or_default(),
+            nodes: &addresses,
+            controllers: &controllers,
+        };
+        let cluster_id = match &options.cluster_id {
+            Some(cluster_id) => cluster_id.clone(),
+            None => search.find_or_generate(&direct).await,
+        };
+        let _ = reported_id.set(cluster_id.clone());
         let founding = Founding {
             config: &config,
-            cluster_id: &options.cluster_id,
+            cluster_id: &cluster_id,
             nodes: &nodes,
         };
         founding
@@ -74,30 +93,46 @@ pub(super) fn run(options: &PrepareOptions) -> anyhow::Result<()> {
     })?
 }
 
-async fn serve_probes(io: &Io, config: &NodeConfig) -> anyhow::Result<()> {
+/// Serves the health checks, and the cluster ID for the peers that have none yet.
+async fn serve_probes(io: &Io, config: &NodeConfig, cluster_id: &Arc<OnceLock<String>>) -> anyhow::Result<()> {
     let thread = start_thread(io, "klamm-metrics")?;
+    let node_id = config.node_id();
     for address in config.metrics_listeners() {
         let monitoring = Monitoring::new(io);
+        let cluster_id = cluster_id.clone();
         HttpListener::bind(io, address, None)
             .await?
             .open(thread.clone(), move |request, _| {
                 let monitoring = monitoring.clone();
-                async move { monitoring.respond(request.method(), request.uri().path()).await }
+                let report = installation_id::format_report(node_id, &cluster_id);
+                async move {
+                    match request.uri().path() {
+                        installation_id::PATH => hyper::Response::new(report.into()),
+                        path => monitoring.respond(request.method(), path).await,
+                    }
+                }
             });
     }
     Ok(())
 }
 
 async fn scrape(io: &Io, address: HostPort) -> Result<String, String> {
-    let uri = format!("http://{address}/metrics")
+    let metrics = http_get(io, &address, "/metrics").await?;
+    metrics.ok_or_else(|| format!("{address} serves no metrics"))
+}
+
+/// Returns the text that a peer's metrics listener serves at `path`, or `None` if it has no such path.
+pub(super) async fn http_get(io: &Io, address: &HostPort, path: &str) -> Result<Option<String>, String> {
+    let uri = format!("http://{address}{path}")
         .parse()
         .map_err(|_| format!("{address} is not a valid address"))?;
     let client = HttpClient::new(io, uri, SslSettings::new(&Properties::new()), SCRAPE_TIMEOUT);
     let response = client.get_up_to(None, METRICS_BYTES_MAX).await?;
-    if !response.status().is_success() {
-        return Err(format!("{address} responds with {}", response.status()));
+    match response.status() {
+        hyper::StatusCode::NOT_FOUND => Ok(None),
+        status if status.is_success() => Ok(Some(String::from_utf8_lossy(response.body()).into_owned())),
+        status => Err(format!("{address} responds with {status}")),
     }
-    Ok(String::from_utf8_lossy(response.body()).into_owned())
 }
 
 const PAUSE_POLL_INTERVAL: Duration = Duration::from_secs(1);
