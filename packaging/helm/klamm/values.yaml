@@ -16,7 +16,7 @@ fullnameOverride: ""
 clusterDomain: cluster.local
 # How long the cluster's DNS caches a record. A new pod waits this long before it starts its node, because it has a new address.
 dnsCacheSeconds: 30
-# Kafka's cluster ID. The default is derived from the namespace and the release's name.
+# Kafka's cluster ID. By default, existing volumes keep their ID, and the first controller of a new cluster generates one.
 clusterId: ""
 
 brokers:
@@ -145,13 +145,16 @@ external:
   allowAnonymous: false
 
 networkPolicy:
-  # Closes the controller and inter-broker ports to all other pods.
+  # Closes the controller, inter-broker and metrics ports to all other pods.
   enabled: true
   # The NetworkPolicy peers that may use the client port and the schema registry. An empty list allows all.
   clients: []
+  # The NetworkPolicy peers that may read the metrics, which name topics, groups and users. An empty list allows none. Example:
+  # - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}
+  metrics: []
 
 serviceMonitor:
-  # Needs the Prometheus Operator.
+  # Needs the Prometheus Operator, and networkPolicy.metrics.
   enabled: false
   interval: 30s
   labels: {}
@@ -165,6 +168,20 @@ jobs:
   # Keeps Argo CD from deleting the PersistentVolumeClaims. This needs a Role and access to the API server. Turning it off is safe
   # unless Argo CD tracks resources by the label app.kubernetes.io/instance. `helm install` and `helm upgrade` ignore it.
   protectClaims: true
+  # A ResourceQuota can reject a pod that lacks any of these four values.
+  resources:
+    requests:
+      cpu: 50m
+      memory: 64Mi
+    limits:
+      cpu: 500m
+      memory: 512Mi
+  # The Jobs have the brokers' tolerations.
+  nodeSelector: {}
+  labels: {}
+  annotations: {}
+  podLabels: {}
+  podAnnotations: {}
 
 podSecurityContext:
   runAsNonRoot: true

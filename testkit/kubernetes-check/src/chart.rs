@@ -45,6 +45,7 @@ pub(super) fn lint(plane: &ControlPlane) -> Result<()> {
         ("sasl.enabled=true", "needs sasl.usersSecretName"),
         ("authorization.enabled=true", "needs sasl.enabled"),
         ("external.enabled=true", "without authentication"),
+        ("serviceMonitor.enabled=true", "needs networkPolicy.metrics"),
         ("config.listeners=x", "must not contain listeners"),
         (
             r"config.klamm\.schema\.registry\.listeners=:1",
@@ -70,6 +71,7 @@ pub(super) fn lint(plane: &ControlPlane) -> Result<()> {
         expect_text(error.split_once('\n').unwrap_or_default().1, expected)?;
     }
     lint_dns_wait(plane)?;
+    super::isolation::lint(plane)?;
     lint_schema_registry(plane)
 }
 
@@ -475,5 +477,5 @@ fn expect_monitoring(namespace: &Namespace<'_>) -> Result<()> {
     expect_text(&metrics, "\nkafka_server_raftmetrics_current_leader 100")
 }
 
-const SECURED: &str = "--values packaging/helm/klamm/ci/secured-values.yaml";
+pub(super) const SECURED: &str = "--values packaging/helm/klamm/ci/secured-values.yaml";
 const LOAD_BALANCER: &str = "--values packaging/helm/klamm/ci/load-balancer-values.yaml";

@@ -13,6 +13,7 @@ mod control_plane;
 mod helm;
 mod host;
 mod images;
+mod isolation;
 mod lifecycle;
 mod namespace;
 mod node;
@@ -86,6 +87,7 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("chart under the rules of Argo CD", chart::argo_cd),
     ("chart under the pruning of Argo CD", pruning::run),
     ("chart expanding its volumes", chart::volume_expansion),
+    ("chart installed twice under a ResourceQuota", isolation::run),
     ("chart with a lost quorum", safety::lost_quorum),
     ("chart deleting its last ready broker", safety::last_ready_broker),
     ("chart with an invalid property", safety::invalid_property),

@@ -23,7 +23,7 @@ pub(super) fn lost_quorum(plane: &ControlPlane) -> Result<()> {
         fs::remove_dir_all(namespace.volume_directory(name).join("log"))?;
         namespace.unblock(name)?;
     }
-    wait_for_output(namespace, PODS[0], "an empty log: the state of node 2 is unknown")?;
+    wait_for_output(namespace, PODS[0], "the state of node 2 is unknown")?;
     namespace.unblock(PODS[2])?;
     wait_for_output(namespace, PODS[0], "node 2 has metadata")?;
 

@@ -20,6 +20,11 @@ rack:
 external:
   enabled: true
   tlsSecretName: external-tls
+networkPolicy:
+  metrics:
+    - namespaceSelector:
+        matchLabels:
+          kubernetes.io/metadata.name: monitoring
 serviceMonitor:
   enabled: true
   labels:

@@ -67,10 +67,15 @@ wait_for_dns() {
 
 # Formats an empty volume. Klamm decides whether the node founds the quorum or joins it, and waits until it has the evidence.
 prepare_volume() {
-  local options=(--cluster-id="$(<"$MOUNTS/state/clusterId")" --pause-file "$PAUSE_FILE")
-  if [ -f "$MOUNTS/state/controllers" ]; then
-    options+=(--controllers "$(<"$MOUNTS/state/controllers")" --nodes "$(<"$MOUNTS/state/nodes")")
+  local options=(--pause-file "$PAUSE_FILE") list
+  if [ -v CHART_CLUSTER_ID_PREFIX ]; then
+    options+=(--cluster-id-prefix "$CHART_CLUSTER_ID_PREFIX")
+  else
+    options+=(--cluster-id="$(<"$MOUNTS/state/clusterId")")
   fi
+  for list in controllers nodes; do
+    [ ! -f "$MOUNTS/state/$list" ] || options+=("--$list" "$(<"$MOUNTS/state/$list")")
+  done
   run_until_terminated klamm container prepare "$PROPERTIES" "${options[@]}"
 }
 

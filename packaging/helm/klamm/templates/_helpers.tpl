@@ -76,6 +76,10 @@ broker{{ if .Values.controllers.dedicated }} controller{{ end }}
 {{ sha256sum . | trunc 21 }}A
 {{- end -}}
 
+{{/*
+The value of clusterId, or else a seed: the nodes use only its first eight characters, and generate the rest for a new cluster.
+Charts up to 0.5.0 use the whole seed as the ID, so their clusters have that prefix too.
+*/}}
 {{- define "klamm.clusterId" -}}
 {{ .Values.clusterId | default (include "klamm.uuid" (printf "%s/%s" .Release.Namespace .Release.Name)) }}
 {{- end -}}
@@ -195,14 +199,17 @@ A command that calls the API server names its ServiceAccount in "account".
 */}}
 {{- define "klamm.job" -}}
 {{- $version := list .root.Values .root.Chart.Version | toJson | sha256sum | trunc 8 | printf "-%s" -}}
+{{- $jobs := .root.Values.jobs -}}
+{{- $metadata := include "klamm.metadata" (dict "root" .root "suffix" (printf "-%s%s" .name (empty .isVersioned | ternary "" $version))) | fromYaml -}}
+{{- $_ := set $metadata "labels" (merge $metadata.labels ($jobs.labels | default dict)) -}}
+{{- $hook := dict "helm.sh/hook" .hook "helm.sh/hook-weight" (.weight | default 0 | toString) "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" -}}
+{{- $_ := set $metadata "annotations" (merge $hook ($jobs.annotations | default dict)) -}}
+{{- /* After `helm upgrade --reuse-values`, the defaults of values.yaml may be missing. */ -}}
+{{- $resources := dict "requests" (dict "cpu" "50m" "memory" "64Mi") "limits" (dict "cpu" "500m" "memory" "512Mi") -}}
 apiVersion: batch/v1
 kind: Job
 metadata:
-  {{- include "klamm.metadata" (dict "root" .root "suffix" (printf "-%s%s" .name (empty .isVersioned | ternary "" $version))) | nindent 2 }}
-  annotations:
-    helm.sh/hook: {{ .hook }}
-    helm.sh/hook-weight: {{ .weight | default 0 | quote }}
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+  {{- toYaml $metadata | nindent 2 }}
 spec:
   backoffLimit: {{ empty .command | ternary 2 0 }}
   {{- if .isVersioned }}
@@ -212,7 +219,12 @@ spec:
   template:
     metadata:
       labels:
-        {{- include "klamm.poolLabels" (dict "root" .root "pool" "job") | nindent 8 }}
+        {{- $podLabels := include "klamm.poolLabels" (dict "root" .root "pool" "job") | fromYaml }}
+        {{- merge $podLabels ($jobs.podLabels | default dict) | toYaml | nindent 8 }}
+      {{- with $jobs.podAnnotations }}
+      annotations:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
     spec:
       {{- include "klamm.podFields" .root | nindent 6 }}
       automountServiceAccountToken: {{ hasKey . "account" }}
@@ -220,6 +232,10 @@ spec:
       serviceAccountName: {{ . }}
       {{- end }}
       restartPolicy: Never
+      {{- with $jobs.nodeSelector }}
+      nodeSelector:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
       {{- with .root.Values.brokers.tolerations }}
       tolerations:
         {{- toYaml . | nindent 8 }}
@@ -229,9 +245,7 @@ spec:
           {{- include "klamm.containerFields" .root | nindent 10 }}
           args: {{ .arguments | toStrings | toJson | replace "$" "$$" }}
           resources:
-            requests:
-              cpu: 50m
-              memory: 64Mi
+            {{- $jobs.resources | default $resources | toYaml | nindent 12 }}
       {{- if .command }}
           command: {{ toJson .command | replace "$" "$$" }}
       {{- else }}

@@ -22,9 +22,14 @@ spec:
       from:
         {{- toYaml . | nindent 8 }}
       {{- end }}
+    {{- with .Values.networkPolicy.metrics }}
     - ports:
         - port: 9404
-        {{- if .Values.external.enabled }}
+      from:
+        {{- toYaml . | nindent 8 }}
+    {{- end }}
+    {{- if .Values.external.enabled }}
+    - ports:
         - port: 9095
-        {{- end }}
+    {{- end }}
 {{- end }}

@@ -15,8 +15,17 @@
   "sasl.enabled" (toString .Values.sasl.enabled)
   "tls.enabled" (toString .Values.tls.enabled) -}}
 
+{{- /* The drain moves replicas off running brokers, and the Jobs count the brokers in the StatefulSet. */ -}}
+{{- $recordedBrokers := get $installed "nodes" | toString | splitList (printf "@%s-broker-" $fullname) | rest | len -}}
+{{- if and $brokers (lt (int $brokers.spec.replicas) $recordedBrokers) (lt (int .Values.brokers.replicas) $recordedBrokers) -}}
+{{- fail (printf "This upgrade would remove stopped brokers without draining them. First scale the StatefulSet %s-broker back to %d replicas." $fullname $recordedBrokers) -}}
+{{- end -}}
+
 {{- if and $isFormed $installed -}}
-{{- range $name, $value := $fixed -}}
+{{- if ne (get $installed "clusterId") $fixed.clusterId -}}
+{{- fail "An upgrade cannot set, change or remove clusterId. Restore the value of the installation." -}}
+{{- end -}}
+{{- range $name, $value := omit $fixed "clusterId" -}}
 {{- if ne (get $installed $name) $value -}}
 {{- fail (printf "%s is %s in the running cluster, and a rolling update cannot change it to %s." $name (get $installed $name) $value) -}}
 {{- end -}}
@@ -49,8 +58,8 @@ data:
   formed: {{ $isFormed | quote }}
   {{- if ne (toString .Values.controllers.bootstrap) "false" }}
   controllers: {{ join "," $voters | quote }}
-  nodes: {{ join "," $nodes | quote }}
   {{- end }}
+  nodes: {{ join "," $nodes | quote }}
   {{- if .Values.controllers.recovery }}
   recovery: "true"
   {{- end }}

@@ -93,6 +93,9 @@ spec:
             {{- if eq $pool "broker" }}
             {{- $_ := set $settings "COMBINED_COUNT" ($hasControllers | ternary (include "klamm.controllerCount" $) 0) }}
             {{- end }}
+            {{- if not $.Values.clusterId }}
+            {{- $_ := set $settings "CLUSTER_ID_PREFIX" (include "klamm.clusterId" $ | trunc 8) }}
+            {{- end }}
             {{- if $.Values.rack.enabled }}{{ $_ := set $settings "RACK_LABEL" $.Values.rack.nodeLabel }}{{ end }}
             {{- if $.Values.authorization.enabled }}
             {{- $_ := set $settings "SUPER_USERS" (join ";" $.Values.authorization.superUsers | include "klamm.propertyValue") }}

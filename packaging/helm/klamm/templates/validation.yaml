@@ -24,6 +24,9 @@
 {{- if and $values.controllers.dedicated $values.brokers.persistence.enabled (not $values.controllers.persistence.enabled) -}}
 {{- fail "brokers.persistence.enabled needs controllers.persistence.enabled, because the brokers' data is lost with the metadata." -}}
 {{- end -}}
+{{- if and $values.serviceMonitor.enabled $values.networkPolicy.enabled (not $values.networkPolicy.metrics) -}}
+{{- fail "serviceMonitor.enabled needs networkPolicy.metrics, the NetworkPolicy peers that select the pods of Prometheus." -}}
+{{- end -}}
 {{- with $values.external -}}
 {{- if and .enabled (not $values.sasl.enabled) (not .allowAnonymous) -}}
 {{- fail "external.enabled exposes the cluster without authentication. Set sasl.enabled, or external.allowAnonymous." -}}
