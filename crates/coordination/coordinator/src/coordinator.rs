@@ -185,7 +185,7 @@ impl GroupCoordinator {
             GroupCall::AlterShareGroupOffsets(request) => soft.share.alter_offsets(context, &request, decision),
             GroupCall::DeleteShareGroupOffsets(request) => soft.share.delete_offsets(context.token, &request, decision),
             GroupCall::ShareStateChanged(outcome) => soft.share.finish(&outcome, decision),
-            GroupCall::OffsetCommit(request) => commit_offsets(context, &request, &soft.classic, decision),
+            GroupCall::OffsetCommit(request) => commit_offsets(context, &request, &mut soft.classic, decision),
             GroupCall::TxnOffsetCommit(request) => {
                 commit_transactional_offsets(context, &request, &soft.classic, decision)
             }

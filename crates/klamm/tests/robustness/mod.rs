@@ -1,11 +1,12 @@
-//! Tests how a node process handles clients that send invalid data, a shortage of file descriptors, and a disk that rejects
-//! writes.
+//! Tests how a node process handles clients that send invalid data, crash or exceed a limit, a shortage of file
+//! descriptors, and a disk that rejects writes.
 
 #![expect(
     clippy::disallowed_methods,
     reason = "the node is a separate process that runs in real time"
 )]
 
+mod crashed_members;
 mod file_descriptors;
 mod misbehaving_clients;
 mod node;

@@ -9,12 +9,15 @@ use klamm_builders::requests;
 use klamm_protocol::Request;
 use klamm_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use klamm_protocol::messages::*;
-use klamm_testkit::{Connection, ConnectionOptions, NodeProcess, Signal, WAIT_TIMEOUT, decode_response};
+use klamm_testkit::{Connection, ConnectionOptions, NodeProcess, Signal, WAIT_TIMEOUT, decode_response, wait_until};
 use klamm_types::ErrorCode;
 
 use crate::process::{format_storage, klamm, reserve_port_pair, write_properties};
 
-const WIRE: ConnectionOptions = ConnectionOptions::new("good");
+pub(crate) const WIRE: ConnectionOptions = ConnectionOptions::new("good");
+/// The properties with which a single broker coordinates groups without delay.
+pub(crate) const SINGLE_BROKER_GROUPS: &str =
+    "offsets.topic.replication.factor=1\noffsets.topic.num.partitions=1\ngroup.initial.rebalance.delay.ms=0\n";
 
 pub(crate) struct Node {
     pub(crate) port: u16,
@@ -167,6 +170,15 @@ impl Client {
             }
             sleep(Duration::from_millis(20));
         }
+    }
+
+    /// Waits until the group's coordinator has been created and loaded.
+    pub(crate) fn await_coordinator(&mut self, group: &str) {
+        wait_until(|| {
+            self.call(&requests::find_coordinator(0, group), 4);
+            let response = self.call(&requests::heartbeat(group, "unknown", 1, None), 4);
+            ErrorCode(response.error_code) == ErrorCode::UNKNOWN_MEMBER_ID
+        });
     }
 
     pub(crate) fn log_end_offset(&mut self, topic: &str) -> i64 {

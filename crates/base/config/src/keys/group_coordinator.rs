@@ -22,7 +22,7 @@ keys! {
     /// sooner. Intervals that are set explicitly always apply; 0 selects Apache Kafka's fixed intervals.
     KLAMM_GROUP_HEARTBEATS_PER_SECOND: i32 =
         low("klamm.group.heartbeats.per.second", "4000").at_least(0).cluster_wide().internal();
-    /// Whether the members of a classic consumer group keep their partitions while a rebalance would only wait for a member that
+    /// Whether the members of an eager consumer group keep their partitions while a rebalance would only wait for a member that
     /// is probably dead. With false, they stop until its session expires, as in Apache Kafka.
     KLAMM_GROUP_DEFER_REBALANCE_ENABLE: bool =
         low("klamm.group.defer.rebalance.enable", "true").cluster_wide().internal();

@@ -30,7 +30,7 @@ use crate::{GroupCoordinatorConfig, GroupEvent, GroupEventKind, GroupRecord, Gro
 pub(crate) fn commit_offsets(
     context: &RequestContext,
     request: &OffsetCommitRequest,
-    classic: &ClassicGroups,
+    classic: &mut ClassicGroups,
     decision: &mut DecisionContext<'_>,
 ) -> GroupResponse {
     let before = decision.effects.records.len();
@@ -54,7 +54,7 @@ pub(crate) fn commit_offsets(
 fn try_commit_offsets(
     context: &RequestContext,
     request: &OffsetCommitRequest,
-    classic: &ClassicGroups,
+    classic: &mut ClassicGroups,
     decision: &mut DecisionContext<'_>,
 ) -> Result<OffsetCommitResponse, ErrorCode> {
     let now = decision.now;
@@ -111,7 +111,7 @@ fn try_commit_offsets(
             ..Default::default()
         });
     }
-    classic.extend_session(&request.group_id, &request.member_id, decision);
+    classic.record_commit(context, request, decision);
     Ok(OffsetCommitResponse {
         topics,
         ..Default::default()

@@ -28,6 +28,13 @@ fn check_stable(properties: &str, options: &str, scenario: &str) {
          > disconnect c"
     );
     let prefix = prefix.replace("TYPE", options.strip_prefix("t=").unwrap_or("consumer"));
+    let selected = options.strip_prefix("p=").and_then(|names| names.split(',').next());
+    let prefix = ["/", "protocol="].iter().fold(prefix, |prefix, before| {
+        prefix.replace(
+            &format!("{before}range"),
+            &format!("{before}{}", selected.unwrap_or("range")),
+        )
+    });
     check_with(&format!("{NO_DELAY}{properties}"), &format!("{prefix}\n{scenario}"));
 }
 
@@ -110,6 +117,33 @@ fn the_deferral_ends_when_the_member_returns_or_another_has_stopped_anyway() {
              = REBALANCE_IN_PROGRESS"
         );
         check_stable("", "", &scenario);
+    }
+}
+
+#[test]
+fn a_commit_shows_that_a_member_is_alive() {
+    let commit = "> commit g c=c m=c~3 gen=1 t-0=1
+         record OffsetCommit g t-0 1
+         = t-0:NONE";
+    check_stable("", "", &format!("{commit}\n> join g c=d\n= MEMBER_ID_REQUIRED d~8"));
+    let in_deferral = format!("> join g c=d\n= parked #7\n{commit}\n#7 MEMBER_ID_REQUIRED d~7");
+    check_stable("", "", &in_deferral);
+}
+
+#[test]
+fn only_a_group_that_is_known_to_be_eager_is_deferred() {
+    for (protocols, result) in [
+        ("range,cooperative-sticky", "parked #7"),
+        ("roundrobin", "parked #7"),
+        ("sticky", "parked #7"),
+        ("RoundRobinAssigner", "parked #7"),
+        ("cooperative-sticky", "MEMBER_ID_REQUIRED d~7"),
+        ("cooperative-sticky,range", "MEMBER_ID_REQUIRED d~7"),
+        ("stream", "MEMBER_ID_REQUIRED d~7"),
+        ("custom", "MEMBER_ID_REQUIRED d~7"),
+    ] {
+        let options = format!("p={protocols}");
+        check_stable("", &options, &format!("> join g c=d {options}\n= {result}"));
     }
 }
 

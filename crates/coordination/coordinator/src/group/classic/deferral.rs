@@ -3,6 +3,8 @@
 //! The group enters `PreparingRebalance`, but heartbeats still succeed, so the survivors keep their partitions. A newcomer's first
 //! JoinGroup request is held outside the group, and its response makes the client join again.
 //!
+//! Only eager groups are deferred. The members of a cooperative group read during the join phase, so a deferral could only delay them.
+//!
 //! Invariant: a deferral lasts only while Kafka's join phase could not have completed. No request therefore waits longer than on
 //! Kafka, whatever the client's timeout is.
 
@@ -35,7 +37,7 @@ pub(super) struct HeldJoin {
 impl Deferral {
     /// Returns `None` if a rebalance that starts now should be announced immediately.
     pub(super) fn plan(group: &ClassicGroup, decision: &DecisionContext<'_>) -> Option<Self> {
-        let is_eligible = group.state == ClassicState::Stable && group.uses_consumer_protocol_type();
+        let is_eligible = group.state == ClassicState::Stable && is_eager(group);
         // A full group rejects the members that join last, and those would be the survivors.
         let is_limited = i32::try_from(decision.config.group_size_max).is_ok_and(|max| max < i32::MAX);
         if !is_eligible || is_limited || !decision.config.defers_rebalances {
@@ -91,6 +93,12 @@ impl Deferral {
     }
 }
 
+/// Returns whether the members are known to revoke all their partitions when a rebalance starts. No request states that, but every
+/// member supports the selected assignor, and a client with an assignor that is not cooperative uses the eager protocol (KIP-429).
+fn is_eager(group: &ClassicGroup) -> bool {
+    group.uses_consumer_protocol_type() && group.protocol().is_some_and(|name| EAGER_ASSIGNORS.contains(&name))
+}
+
 /// A lost host closes no connection. Clients send a heartbeat at least three times per session, so a longer silence counts too.
 fn is_probably_dead(member: &ClassicMember, remaining_session_ms: i64) -> bool {
     let session_ms = i64::from(member.session_timeout_ms);
@@ -106,6 +114,8 @@ fn complete(token: Token, response: JoinGroupResponse) -> Completion {
     Completion { token, response }
 }
 
+/// Kafka's eager assignors, whose names most clients share, followed by those of kafkajs and kafka-go.
+const EAGER_ASSIGNORS: [&str; 5] = ["range", "roundrobin", "sticky", "RoundRobinAssigner", "rack-affinity"];
 /// The limit per group. A further newcomer joins as on Kafka, which ends the deferral.
 const HELD_JOINS_MAX: usize = 10_000;
 /// The client of a held request may have gone unnoticed. One that returns later only starts its join again.

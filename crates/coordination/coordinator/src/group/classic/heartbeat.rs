@@ -1,6 +1,6 @@
 //! Heartbeat, versions 0 to 4: keeps a member's session alive and reports whether it must rejoin.
 
-use klamm_protocol::messages::heartbeat_request::HeartbeatRequest;
+use klamm_protocol::messages::{HeartbeatRequest, OffsetCommitRequest};
 use klamm_types::ErrorCode;
 
 use crate::decision::DecisionContext;
@@ -24,17 +24,23 @@ impl ClassicGroups {
         GroupResponse::Heartbeat(heartbeat_response(result.err().unwrap_or_default()))
     }
 
-    /// Extends a member's session on an offset commit, which counts as a heartbeat unless the group is completing a rebalance.
-    pub(crate) fn extend_session(&self, id: &str, member_id: &str, decision: &mut DecisionContext<'_>) {
-        let Some(group) = self.get(id) else {
-            return;
-        };
-        let counts_as_heartbeat = matches!(group.state, ClassicState::Stable | ClassicState::PreparingRebalance);
-        if let Some((id, member)) = group.members.get_key_value(member_id)
-            && counts_as_heartbeat
-        {
-            decision.extend_session(group, id, member);
-        }
+    /// Records that the sender of an offset commit is alive. The commit also extends its session, unless the group is completing
+    /// a rebalance.
+    pub(crate) fn record_commit(
+        &mut self,
+        context: &RequestContext,
+        request: &OffsetCommitRequest,
+        decision: &mut DecisionContext<'_>,
+    ) {
+        self.decide(&request.group_id, decision, |group, decision| {
+            group.record_contact(&request.member_id, context, decision);
+            let counts_as_heartbeat = matches!(group.state, ClassicState::Stable | ClassicState::PreparingRebalance);
+            if let Some((id, member)) = group.members.get_key_value(request.member_id.as_str())
+                && counts_as_heartbeat
+            {
+                decision.extend_session(group, id, member);
+            }
+        });
     }
 }
 
