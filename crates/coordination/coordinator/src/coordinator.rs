@@ -298,12 +298,24 @@ impl GroupCoordinator {
             self.activate_group(now, &id, effects);
             self.timers.set_restoring(false);
         }
+        // The tick that finishes a downgrade precedes the queued requests, so it must not expire the sessions that they extend.
+        if effects.records.is_empty()
+            && let Some(downgrade) = self.take_downgrade_timer()
+        {
+            self.handle_timer(now, &downgrade, effects);
+            return GroupResponse::Done;
+        }
         while effects.records.is_empty()
             && let Some(expired) = self.timers.pop_expired(now)
         {
             self.handle_timer(now, &expired, effects);
         }
         GroupResponse::Done
+    }
+
+    fn take_downgrade_timer(&mut self) -> Option<ExpiredTimer> {
+        let mut groups = self.soft.consumer.downgraded.keys().cloned();
+        groups.find_map(|group| self.timers.take(TimerKey::ClassicDowngraded { group }))
     }
 
     fn handle_timer(&mut self, now: Timestamp, expired: &ExpiredTimer, effects: &mut Effects) {

@@ -148,6 +148,13 @@ impl Timers {
         }
     }
 
+    /// Removes and returns the timer of `key`, whatever its deadline is.
+    pub(crate) fn take(&mut self, key: TimerKey) -> Option<ExpiredTimer> {
+        let epoch = self.timers.get(&key)?.epoch;
+        self.cancel(&key);
+        Some(ExpiredTimer { key, epoch })
+    }
+
     pub(crate) fn deadline(&self, key: &TimerKey) -> Option<Timestamp> {
         self.timers.get(key).map(|timer| timer.at)
     }

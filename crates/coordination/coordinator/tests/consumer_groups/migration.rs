@@ -1,5 +1,7 @@
 //! Tests the migration from a classic group to a consumer group and back.
 
+use klamm_coordinator::GroupCall;
+
 use super::prefixes::{CLASSIC_MEMBER_JOINS_FOO, CONSUMER_JOINS_BAR, LAST_CONSUMER_LEAVES, STATIC_CONSUMER_JOINS_BAR};
 use super::script::{Script, check, check_with};
 
@@ -115,6 +117,22 @@ fn a_static_member_that_returns_to_the_classic_protocol_downgrades_the_group() {
          > sync g AAAAAAAAQACAAAAAAAAAAg i=i1 gen=2
          = REBALANCE_IN_PROGRESS"
     ));
+}
+
+#[test]
+fn finishing_a_downgrade_expires_no_session_before_a_queued_heartbeat() {
+    let mut script = Script::new("");
+    script.run("heartbeat other m2 topics=bar");
+    script.wait(44_000);
+    script.run("heartbeat g m1 i=i1 topics=bar");
+    // The heartbeat of `m2` has arrived in time, but waits in the queue until after the end of its session.
+    script.now = script.now.plus_ms(1_001);
+    script.run("join g i=i1 topics=bar");
+    assert!(script.coordinator.has_unfinished_downgrade());
+    let (records, _) = script.decide(0, "", GroupCall::Tick);
+    assert_eq!(records, []);
+    assert!(!script.coordinator.has_unfinished_downgrade());
+    assert_eq!(script.run("heartbeat other m2 epoch=2"), ["= m2 2"]);
 }
 
 #[test]
