@@ -12,4 +12,5 @@ mod misbehaving_clients;
 mod node;
 #[cfg(target_os = "linux")]
 mod restricted_hosts;
+mod quota_tables;
 mod write_failures;

@@ -29,6 +29,7 @@ struct Bucket {
     /// The token balance, which is negative if the bucket is overdrawn.
     tokens: f64,
     filled_at: Timestamp,
+    per_second: f64,
 }
 
 /// The mutation quota available to one request.
@@ -45,7 +46,6 @@ pub(crate) struct MutationQuota {
 struct LimitedBucket {
     quota_id: QuotaId,
     bucket: Bucket,
-    per_second: f64,
 }
 
 impl MutationQuotas {
@@ -85,8 +85,8 @@ impl MutationQuotas {
                 bucket: Bucket {
                     tokens: bucket.min(full),
                     filled_at: now,
+                    per_second,
                 },
-                per_second,
             }
         });
         MutationQuota {
@@ -98,37 +98,43 @@ impl MutationQuotas {
 
     /// Stores the bucket's balance after a request.
     pub(crate) fn store(&mut self, quota: MutationQuota) {
-        let Some(LimitedBucket { quota_id, bucket, .. }) = quota.limited else {
+        let Some(LimitedBucket { quota_id, bucket }) = quota.limited else {
             return;
         };
         if self.buckets.len() >= BUCKETS_MAX && !self.buckets.contains_key(&quota_id) {
-            // A token bucket that was idle for `span_ms` is full. Full buckets can be dropped, because a missing bucket
-            // counts as full.
-            let span_ms = self.span_ms as i64;
-            let now = bucket.filled_at;
-            self.buckets
-                .retain(|_, bucket| bucket.tokens < 0.0 || now.0 - bucket.filled_at.0 < span_ms);
-            if self.buckets.len() >= BUCKETS_MAX {
-                self.buckets.pop_first();
+            // A missing bucket counts as full, so evicting the one that fills first forgives the least usage, and usually none.
+            let fullest = self
+                .buckets
+                .iter()
+                .min_by_key(|(_, bucket)| bucket.full_at_ms(self.span_ms));
+            if let Some(evicted) = fullest.map(|(id, _)| id.clone()) {
+                self.buckets.remove(&evicted);
             }
         }
         self.buckets.insert(quota_id, bucket);
     }
 }
 
+impl Bucket {
+    fn full_at_ms(&self, span_ms: f64) -> i64 {
+        // The float-to-integer cast saturates.
+        (self.filled_at.0 as f64 + span_ms - self.tokens / self.per_second * 1000.0) as i64
+    }
+}
+
 impl MutationQuota {
     /// Takes one token from the client's token bucket for each partition that the request creates or deletes.
     pub(crate) fn take(&mut self, partitions: usize) -> Result<(), ApiError> {
-        let Some(LimitedBucket { bucket, per_second, .. }) = &mut self.limited else {
+        let Some(LimitedBucket { bucket, .. }) = &mut self.limited else {
             return Ok(());
         };
         if self.is_strict && bucket.tokens < 0.0 {
-            self.throttle_ms = wait_ms(bucket.tokens, *per_second);
+            self.throttle_ms = wait_ms(bucket.tokens, bucket.per_second);
             return Err(ApiError::code_only(ErrorCode::THROTTLING_QUOTA_EXCEEDED));
         }
         bucket.tokens -= partitions as f64;
         if !self.is_strict && bucket.tokens < 0.0 {
-            self.throttle_ms = wait_ms(bucket.tokens, *per_second);
+            self.throttle_ms = wait_ms(bucket.tokens, bucket.per_second);
         }
         Ok(())
     }
@@ -148,7 +154,7 @@ fn seconds(from: Timestamp, to: Timestamp) -> f64 {
     (to.0 - from.0).max(0) as f64 / 1000.0
 }
 
-/// The maximum number of token buckets. Above this limit, buckets are evicted and their recorded quota usage is lost.
+/// The maximum number of token buckets.
 const BUCKETS_MAX: usize = 10_000;
 
 #[cfg(test)]

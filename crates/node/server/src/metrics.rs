@@ -297,6 +297,9 @@ metrics! {
     THROTTLE_FACTOR "io_strimzi_kafka_quotas_throttlefactor_throttlefactor"
         Some("io.strimzi.kafka.quotas:type=ThrottleFactor,name=ThrottleFactor"),
         "Factor for the static produce quota; 0 while a log directory in the cluster has reached its storage limit";
+    QUOTA_ENTITIES "klamm_quota_entities" None, "Number of quota entities whose usage this broker tracks";
+    QUOTA_ENTITIES_MAX "klamm_quota_entities_max" None,
+        "Maximum number of tracked quota entities; a further one evicts those with the least recent usage";
     PRODUCE_RATE "kafka_server_produce_byte_rate" Some("kafka.server:type=Produce,name=byte-rate"),
         "Produce rate of a quota entity in bytes per second";
     PRODUCE_THROTTLE "kafka_server_produce_throttle_time" Some("kafka.server:type=Produce,name=throttle-time"),

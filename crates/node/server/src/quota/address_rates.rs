@@ -9,6 +9,7 @@ use klamm_io::Monotonic;
 use klamm_metadata::{ClientQuotas, IP};
 
 use super::connection_rate::ConnectionRate;
+use super::eviction::lightest_quarter;
 
 /// The limits, and the recent connection rate of each limited address.
 #[derive(Debug, Default)]
@@ -68,9 +69,9 @@ impl AddressRates {
             return Duration::ZERO;
         };
         if self.recent.len() >= ADDRESSES_MAX && !self.recent.contains_key(&ip) {
-            self.recent.retain(|_, rate| !rate.is_idle(now));
-            if self.recent.len() >= ADDRESSES_MAX {
-                self.recent.pop_first();
+            let counts = self.recent.iter_mut().map(|(ip, rate)| (rate.count(now), *ip));
+            for evicted in Vec::from_iter(lightest_quarter(counts)) {
+                self.recent.remove(&evicted);
             }
         }
         self.recent.entry(ip).or_insert_with(new).try_record(now, max)

@@ -3,6 +3,7 @@
 //! If the cluster has no quotas, a request costs one metadata check. Clients without a quota are not tracked.
 //! Each quota entity has its own lock, so clients contend only if they share a quota.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -17,6 +18,7 @@ use klamm_metadata::{ClientQuotas, QuotaId, QuotaLimits};
 use klamm_quorum::MetadataCache;
 use parking_lot::Mutex;
 
+use super::eviction::lightest_quarter;
 use super::quota_meter::{Bursts, QuotaMeter};
 use super::request_time::{LocalClock, Stopwatch};
 use super::static_quota::StaticQuota;
@@ -188,7 +190,7 @@ impl ClientQuotaManager {
             None => self.find_limit(kind, user, &String::from_utf8_lossy(truncate_client_id(client_id)))?,
         };
         let create = || Usage::new(now, limit, self.bursts);
-        let usage = self.holders[kind as usize].get_or_insert(holder, create);
+        let usage = self.holders[kind as usize].get_or_insert(holder, self.bursts, create);
         let mut usage = usage.lock();
         usage.meter.set_rate(limit);
         usage.used_at = now;
@@ -234,7 +236,7 @@ pub(crate) fn truncate_client_id(client_id: Option<&[u8]>) -> &[u8] {
 }
 
 impl Holders {
-    fn get_or_insert(&self, holder: QuotaId, create: impl FnOnce() -> Usage) -> Arc<Mutex<Usage>> {
+    fn get_or_insert(&self, holder: QuotaId, bursts: Bursts, create: impl FnOnce() -> Usage) -> Arc<Mutex<Usage>> {
         if let Some(usage) = self.0.get(&holder) {
             return usage;
         }
@@ -242,14 +244,23 @@ impl Holders {
         if let Some(usage) = all.get(&holder) {
             return usage.clone();
         }
-        let evicted = all.keys().next().filter(|_| all.len() >= HOLDERS_MAX).cloned();
-        if let Some(evicted) = evicted {
-            all.remove(&evicted);
+        if all.len() >= HOLDERS_MAX {
+            for evicted in lightest_quarter(weigh(&all, bursts).into_iter()) {
+                all.remove(&evicted);
+            }
         }
         let usage = Arc::new(Mutex::new(create()));
         all.insert(Arc::new(holder), usage.clone());
         usage
     }
+}
+
+/// Returns each entity with the time at which its past usage stops counting, which is earliest for idle and light clients.
+fn weigh(holders: &BTreeMap<Arc<QuotaId>, Arc<Mutex<Usage>>>, bursts: Bursts) -> Vec<(Monotonic, Arc<QuotaId>)> {
+    let weighed = holders
+        .iter()
+        .map(|(holder, usage)| (usage.lock().meter.recovered_at(bursts), holder.clone()));
+    weighed.collect()
 }
 
 impl Usage {
@@ -301,9 +312,16 @@ impl Collect for ClientQuotaManager {
         let now = self.clock.monotonic();
         self.sweep(now);
         for (kind, holders) in KINDS.into_iter().zip(&self.holders) {
-            for (holder, usage) in holders.0.lock().iter().take(METRIC_ENTITIES_MAX) {
-                let (rate, throttle_ms) = usage.lock().recent_averages(now);
-                samples.extend(quota_samples(kind, holder, rate, throttle_ms));
+            let mut weighed = weigh(&holders.0.lock(), self.bursts);
+            let labels = || vec![("quota", CONFIG_NAMES[kind as usize].to_owned())];
+            samples.push(Sample::count(&metrics::QUOTA_ENTITIES, labels(), weighed.len()));
+            samples.push(Sample::count(&metrics::QUOTA_ENTITIES_MAX, labels(), HOLDERS_MAX));
+            weighed.sort_unstable();
+            for (_, holder) in weighed.iter().rev().take(METRIC_ENTITIES_MAX) {
+                if let Some(usage) = holders.0.get(holder) {
+                    let (rate, throttle_ms) = usage.lock().recent_averages(now);
+                    samples.extend(quota_samples(kind, holder, rate, throttle_ms));
+                }
             }
         }
     }
@@ -339,7 +357,7 @@ const HOLDERS_MAX: usize = 10_000;
 const CLIENT_ID_BYTES_MAX: usize = 1024;
 /// The size of a flexible request header with an empty client ID. Older headers are one byte shorter.
 const HEADER_FIXED_BYTES: usize = 11;
-/// Maximum number of entities that have metrics.
+/// Maximum number of entities that have metrics. Those that are busiest relative to their quota come first.
 const METRIC_ENTITIES_MAX: usize = 1000;
 const METRIC_WINDOWS: u32 = 3;
 const METRIC_WINDOW: Duration = Duration::from_secs(10);
@@ -376,7 +394,7 @@ mod tests {
                 user: user.to_string(),
                 client_id: String::new(),
             };
-            holders.get_or_insert(holder, || Usage::new(now, 10.0, bursts))
+            holders.get_or_insert(holder, bursts, || Usage::new(now, 10.0, bursts))
         };
         std::thread::scope(|scope| {
             for _ in 0..4 {
@@ -388,6 +406,7 @@ mod tests {
             assert_eq!(usage(user).lock().charge(now, bursts, 0.0, Duration::MAX), 2000);
         }
         (0..=HOLDERS_MAX).for_each(|user| drop(usage(user)));
-        assert_eq!(holders.0.lock().len(), HOLDERS_MAX);
+        assert!(holders.0.lock().len() <= HOLDERS_MAX);
+        assert!((0..1000).all(|user| usage(user).lock().charge(now, bursts, 0.0, Duration::MAX) > 0));
     }
 }

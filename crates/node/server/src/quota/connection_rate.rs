@@ -33,9 +33,9 @@ impl ConnectionRate {
         wait
     }
 
-    /// Returns whether there were no recent connections.
-    pub(crate) fn is_idle(&mut self, now: Monotonic) -> bool {
-        self.0.total(now).0 == 0
+    /// Returns the number of recent connections.
+    pub(crate) fn count(&mut self, now: Monotonic) -> u64 {
+        self.0.total(now).0
     }
 
     fn throttle_time(&mut self, now: Monotonic, per_second_max: u32, additional: u64) -> Duration {

@@ -4,6 +4,7 @@ mod address_rates;
 mod client_quotas;
 mod connection_quotas;
 mod connection_rate;
+mod eviction;
 mod memory_pool;
 mod network_memory;
 mod producer_limit;

@@ -101,6 +101,13 @@ impl QuotaMeter {
         self.per_second = per_second;
     }
 
+    /// Returns the time from which the meter equals a new one, if the client sends nothing more.
+    pub(crate) fn recovered_at(&self, bursts: Bursts) -> Monotonic {
+        let seconds = (self.debt - self.debt_max) / self.per_second + bursts.largest;
+        let remaining = Duration::try_from_secs_f64(seconds.max(0.0)).unwrap_or(THROTTLE_MAX);
+        self.at.plus(remaining.min(THROTTLE_MAX))
+    }
+
     /// Returns the debt above which the client is throttled. Kafka's windows count all usage of a burst, so the part that
     /// the quota has covered in the meantime does not extend the burst.
     fn allowance(&self, bursts: Bursts) -> f64 {
