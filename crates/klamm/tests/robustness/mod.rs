@@ -12,5 +12,6 @@ mod misbehaving_clients;
 mod node;
 #[cfg(target_os = "linux")]
 mod restricted_hosts;
+mod producer_limit;
 mod quota_tables;
 mod write_failures;

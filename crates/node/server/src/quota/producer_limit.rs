@@ -39,6 +39,9 @@ struct AssignedIds {
     counts: BTreeMap<ClientKey, u64>,
     total: u64,
     halved_at: Monotonic,
+    /// The fewest producer IDs that the broker has had when a client requested one. That many may stem from before its start, or
+    /// from other brokers, so they are no evidence against any client in `counts`.
+    inherited: Option<usize>,
 }
 
 /// A client's address and principal. Client IDs are no use, because the Java producer numbers them. `None` stands for all clients
@@ -77,7 +80,9 @@ impl ProducerLimit {
         let key = (client.peer.ip(), client.principal.to_string());
         let mut assigned = self.assigned.lock();
         assigned.decay(now, expiration);
-        let is_admitted = assigned.try_add(Some(key), is_reached);
+        assigned.inherited = Some(assigned.inherited.map_or(count, |inherited| inherited.min(count)));
+        let may_reject = is_reached && assigned.explains(count, self.count_max);
+        let is_admitted = assigned.try_add(Some(key), may_reject);
         self.clients_gauge.set(assigned.counts.len() as i64);
         drop(assigned);
         if is_admitted {
@@ -109,7 +114,11 @@ impl ProducerLimit {
         }
         let assigned = self.assigned.lock();
         let example = match assigned.counts.iter().max_by_key(|(_, count)| **count) {
-            Some((Some((address, principal)), _)) => format!(", such as {} at {address}", principal.escape_debug()),
+            Some((Some((address, principal)), ids))
+                if *ids >= assigned.ids_max() && assigned.explains(count, self.count_max) =>
+            {
+                format!(", such as {} at {address}", principal.escape_debug())
+            }
             _ => String::new(),
         };
         Some(format!(
@@ -158,12 +167,22 @@ impl AssignedIds {
         }
     }
 
+    /// Returns whether a substantial part of the broker's `count` producer IDs was added while their clients were being counted.
+    fn explains(&self, count: usize, count_max: usize) -> bool {
+        count.saturating_sub(self.inherited.unwrap_or(count)) >= count_max / GROWTH_DIVISOR
+    }
+
+    /// Returns the number of IDs from which a client is rejected at the limit.
+    fn ids_max(&self) -> u64 {
+        (self.total / self.counts.len().max(1) as u64).max(IDS_ALWAYS_ASSIGNED)
+    }
+
     /// Counts an ID. At the limit, returns `false` instead for a client that has at least the average number.
     fn try_add(&mut self, key: ClientKey, is_at_limit: bool) -> bool {
         let has_entry = self.counts.len() < CLIENTS_MAX || self.counts.contains_key(&key);
-        let average = self.total / self.counts.len().max(1) as u64;
+        let ids_max = self.ids_max();
         let count = self.counts.entry(key.filter(|_| has_entry)).or_default();
-        if is_at_limit && *count >= average.max(IDS_ALWAYS_ASSIGNED) {
+        if is_at_limit && *count >= ids_max {
             return false;
         }
         *count += 1;
@@ -178,6 +197,8 @@ const MEMORY_LIMIT_BYTES_PER_PRODUCER: u64 = 1024;
 const SHORT_MEMORY_PERCENT: u64 = 75;
 /// An ordinary application has no more producers than this.
 const IDS_ALWAYS_ASSIGNED: u64 = 10;
+/// After a restart, the producer IDs must grow by a tenth of the limit before a client is rejected.
+const GROWTH_DIVISOR: usize = 10;
 const CLIENTS_MAX: usize = 10_000;
 /// Memory can fall below the threshold seconds after a rejection, long before an operator runs `klamm status`.
 const REJECTION_NOTE_DURATION: Duration = Duration::from_secs(3600);
