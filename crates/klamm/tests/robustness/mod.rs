@@ -14,4 +14,5 @@ mod node;
 mod restricted_hosts;
 mod producer_limit;
 mod quota_tables;
+mod response_memory;
 mod write_failures;

@@ -253,7 +253,11 @@ fn clients_that_do_not_read_limit_the_responses_and_starve_no_other_client() {
             used_max = used_max.max(pool_value(&node, "klamm_network_memory_bytes", "responses"));
             time::sleep(SECOND).await;
         }
-        assert!((250_000.0..400_000.0).contains(&used_max), "{used_max}");
+        // One request may exceed the pool by its estimate, which includes the 512 bytes that building each partition takes.
+        assert!(
+            (250_000.0..=300_000.0 + 1002.0 * 512.0).contains(&used_max),
+            "{used_max}"
+        );
         assert!(expired_count(&node, "responses") > 0.0);
     });
 }

@@ -185,6 +185,9 @@ macro_rules! on_controller {
             Ok($node.decide_per_resource($call, $origin, request))
         })
     };
+    ($api:ident $node:ident $origin:ident $call:ident $body:ident $out:ident; $permission:ident frame $($handler:tt)+) => {
+        handler!($($handler)+)($node, $call, $body, $out)
+    };
     ($api:ident $node:ident $origin:ident $call:ident $body:ident $out:ident; $permission:ident now $($handler:tt)+) => {
         invoke::run_sync($call, OpenGate, $body, $out, |(), request| handler!($($handler)+)($node, $call, request))
     };
@@ -312,7 +315,7 @@ apis! {
     on both {
         Fetch           [in_handler frame fetch]          [cluster(ClusterAction) replies fetch_metadata_log]
         ApiVersions     [anyone now api_versions]         [anyone now api_versions::on_controller]
-        DescribeConfigs [in_handler now describe_configs] [in_handler now describe_configs::on_controller]
+        DescribeConfigs [in_handler frame describe_configs] [in_handler frame describe_configs::on_controller]
         DescribeAcls    [cluster(Describe) now describe_acls] [cluster(Describe) replies describe_acls::on_controller]
         DescribeCluster [anyone now describe_cluster]     [cluster(Alter) replies describe_cluster::on_controller]
         SaslHandshake   [anyone now sasl_handshake]       [anyone now sasl_handshake::on_controller]

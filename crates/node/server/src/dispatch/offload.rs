@@ -10,6 +10,7 @@ use crate::broker::Broker;
 use crate::request::{
     DeferredResponses, HandlerOutcome, INLINE_ENTRIES_MAX, Listing, ReplyTo, RequestError, ResponseBuffer,
 };
+use crate::session::record_listing_size;
 
 /// Runs `respond` on a compute thread, and records its duration for the client's request quota.
 pub(super) fn run<F>(io: &Io, respond: F) -> impl Future<Output = DeferredResponses> + Send + use<F>
@@ -39,12 +40,16 @@ pub(super) async fn encode_listing<R: Listing>(
 ) -> DeferredResponses {
     let response = response.await;
     if response.count_entries() <= INLINE_ENTRIES_MAX {
-        return DeferredResponses::encode(to, &response);
+        let encoded = DeferredResponses::encode(to, &response);
+        record_listing_size::<R>(&broker.resources, encoded.responses.size());
+        return encoded;
     }
     broker.metrics.offloads.add(1);
     let encoded = run(&broker.io, move |out| {
         out.reply(to, &response)?;
         Ok(HandlerOutcome::Done)
     });
-    encoded.await
+    let encoded = encoded.await;
+    record_listing_size::<R>(&broker.resources, encoded.responses.size());
+    encoded
 }

@@ -3,6 +3,8 @@
 //!
 //! Version 3 adds config types and documentation. A node describes only its own configs, and an empty broker name selects
 //! the cluster-wide defaults. Errors are reported per resource, but an unknown resource type fails the whole request.
+//!
+//! Each resource is encoded as soon as it is described, because its result takes ten times as much memory as its encoding.
 
 use std::cell::RefCell;
 
@@ -16,13 +18,14 @@ use klamm_protocol::messages::describe_configs_request::{DescribeConfigsRequest,
 use klamm_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
 };
+use klamm_protocol::{Message, Structure, UnknownTaggedFields};
 use klamm_types::{ErrorCode, NodeId, validate_topic_name};
 
 use crate::authorization::Operation;
 use crate::config::LogLevels;
 use crate::controller::ControllerNode;
 use crate::error_code::Failure;
-use crate::request::{Call, keep_first_two};
+use crate::request::{Call, HandlerOutcome, RequestError, ResponseBuffer, keep_first_two};
 use crate::session::{Metadata, Session};
 
 /// The sources of a node's configuration.
@@ -35,7 +38,11 @@ struct Sources<'a> {
     previous_topic: RefCell<Option<(Overrides, Vec<ConfigEntry>)>>,
 }
 
-pub(crate) fn handle(session: &Session<'_>, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
+pub(crate) fn handle(
+    session: &Session<'_>,
+    body: &[u8],
+    out: &mut ResponseBuffer,
+) -> Result<HandlerOutcome, RequestError> {
     let broker = session.broker;
     let sources = Sources {
         node_id: broker.node_id,
@@ -44,14 +51,15 @@ pub(crate) fn handle(session: &Session<'_>, request: DescribeConfigsRequest) -> 
         log_levels: &*broker.log_levels,
         previous_topic: RefCell::default(),
     };
-    describe_all(&sources, request)
+    respond(&sources, session.call, body, out)
 }
 
 pub(crate) fn on_controller(
     node: &ControllerNode,
     call: Call<'_>,
-    request: DescribeConfigsRequest,
-) -> DescribeConfigsResponse {
+    body: &[u8],
+    out: &mut ResponseBuffer,
+) -> Result<HandlerOutcome, RequestError> {
     let sources = Sources {
         node_id: node.config.node_id(),
         metadata: node.metadata.visible_to(call.access()),
@@ -59,18 +67,46 @@ pub(crate) fn on_controller(
         log_levels: &*node.log_levels,
         previous_topic: RefCell::default(),
     };
-    describe_all(&sources, request)
+    respond(&sources, call, body, out)
 }
 
-fn describe_all(sources: &Sources<'_>, mut request: DescribeConfigsRequest) -> DescribeConfigsResponse {
+fn respond(
+    sources: &Sources<'_>,
+    call: Call<'_>,
+    body: &[u8],
+    out: &mut ResponseBuffer,
+) -> Result<HandlerOutcome, RequestError> {
+    let mut request: DescribeConfigsRequest = call.decode(body)?;
     let resources = &mut request.resources;
     let mut is_retained = keep_first_two(resources.iter().map(|r| (r.resource_type, &r.resource_name)));
     resources.retain(|_| is_retained.next() == Some(true));
-    let request = &request;
+    let version = call.to.version;
+    let is_flexible = version >= DescribeConfigsResponse::FLEXIBLE_FROM;
+    out.reply_with::<DescribeConfigsResponse>(call.to, &[], |e| {
+        e.throttle_time_ms(0);
+        e.length(
+            is_flexible,
+            Some(request.resources.len()),
+            "DescribeConfigsResponse.results",
+        )?;
+        describe_all(sources, &request).try_for_each(|result| result.write(e, version))?;
+        if is_flexible {
+            e.unknown_tags(&UnknownTaggedFields::new())?;
+        }
+        Ok(())
+    })?;
+    Ok(HandlerOutcome::Done)
+}
+
+/// Returns one result for each resource of the request.
+fn describe_all(
+    sources: &Sources<'_>,
+    request: &DescribeConfigsRequest,
+) -> impl Iterator<Item = DescribeConfigsResult> {
     let mut unbounded_count = 0;
     let is_unknown = |resource: &DescribeConfigsResource| ResourceType::from_id(resource.resource_type).is_none();
     let has_unknown_type = request.resources.iter().any(is_unknown);
-    let results = request.resources.iter().map(|resource| {
+    request.resources.iter().map(move |resource| {
         let described = if has_unknown_type {
             Err(invalid(UNKNOWN_TYPE))
         } else {
@@ -99,11 +135,7 @@ fn describe_all(sources: &Sources<'_>, mut request: DescribeConfigsRequest) -> D
             configs,
             ..Default::default()
         }
-    });
-    DescribeConfigsResponse {
-        results: results.collect(),
-        ..Default::default()
-    }
+    })
 }
 
 /// Returns whether this resource type is described even if the named resource does not exist.

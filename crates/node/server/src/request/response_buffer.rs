@@ -86,6 +86,16 @@ impl ResponseBuffer {
         body: &M,
         slots: &[RecordsSlot],
     ) -> Result<(), EncodeError> {
+        self.reply_with::<M>(to, slots, |e| body.encode(e, to.version))
+    }
+
+    /// Like [`Self::reply_with_regions`], for a message of type `M` whose body `encode` writes without building it first.
+    pub(crate) fn reply_with<M: Message>(
+        &mut self,
+        to: ReplyTo,
+        slots: &[RecordsSlot],
+        encode: impl FnOnce(&mut Encoder) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
         let start = self.bytes.len();
         let cached = slots.iter().filter(|slot| slot.region.may_be_in_tail_cache());
         let cached_bytes: usize = cached.map(|slot| slot.region.len as usize).sum();
@@ -98,7 +108,7 @@ impl ResponseBuffer {
         if to.header_version >= 1 {
             e.unsigned_varint(0);
         }
-        let encoded = body.encode(&mut e, to.version);
+        let encoded = encode(&mut e);
         self.throttle_time_at = e.throttle_time_at();
         self.errors.add::<M>(&e);
         let framed = e.size() - start - LENGTH_BYTES;

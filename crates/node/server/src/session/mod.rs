@@ -30,7 +30,8 @@ pub(crate) use metadata::{Metadata, MetadataView, NodeAddress, address, to_acl_r
 pub(crate) use readiness::RequestedPartition;
 pub(crate) use resources::Resources;
 pub(crate) use response_estimate::{
-    estimate_large_response, estimate_large_response_on_broker, visits_many_entries, visits_many_entries_on_broker,
+    estimate_large_response, estimate_large_response_on_broker, record_listing_size, visits_many_entries,
+    visits_many_entries_on_broker,
 };
 pub(crate) use share_group::ShareGroup;
 pub(crate) use topic::{InternalTopicError, Topic};

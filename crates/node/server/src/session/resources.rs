@@ -17,6 +17,7 @@ use klamm_sasl::{ScramCredential, ScramMechanism};
 use klamm_share_partitions::SharePartitions;
 
 use super::metadata::MetadataView;
+use super::response_estimate::ListingPeaks;
 use crate::broker::{AutoTopicCreation, ShareSessions};
 
 /// The broker state that is accessible only through a session.
@@ -40,6 +41,7 @@ pub(crate) struct Resources {
     pub(super) share_partitions_configured: i32,
     pub(super) markers: MarkerWriter,
     pub(super) topic_creation: AutoTopicCreation,
+    pub(super) listing_peaks: ListingPeaks,
 }
 
 impl Resources {
@@ -89,6 +91,7 @@ impl Resources {
             share_partitions_configured: config.get(keys::SHARE_COORDINATOR_STATE_TOPIC_NUM_PARTITIONS),
             markers,
             topic_creation: AutoTopicCreation::new(io, controller, config.clone()),
+            listing_peaks: ListingPeaks::new(),
         }
     }
 

@@ -1,7 +1,9 @@
 //! Estimates the work and the memory of the requests that describe the cluster, before their handlers run.
 //!
 //! The estimate only selects a thread and reserves memory, so it ignores ACLs and filters. Its cost depends on the size of
-//! the request, never on the size of the cluster.
+//! the request, never on the size of the cluster. It covers the peak: most handlers build their whole response before they encode it.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use klamm_metadata::{MetadataImage, ResourceType, TopicImage};
 use klamm_protocol::header::decode_request_header;
@@ -13,6 +15,33 @@ use klamm_protocol::{ApiKey, Decoder, Message};
 use super::metadata::MetadataView;
 use super::resources::Resources;
 use crate::request::{INLINE_ENTRIES_MAX, peek_api_key};
+
+/// The memory that the largest response of each API has needed, for the listings whose entries only a coordinator can count.
+pub(super) struct ListingPeaks([AtomicUsize; ApiKey::ALL.len()]);
+
+impl ListingPeaks {
+    pub(super) fn new() -> Self {
+        Self(std::array::from_fn(|_| AtomicUsize::new(LISTING_BYTES_MIN)))
+    }
+
+    fn peak(&self, api_key: i16) -> Option<&AtomicUsize> {
+        self.0.get(ApiKey::ALL.iter().position(|api| *api as i16 == api_key)?)
+    }
+
+    fn estimate(&self, api: ApiKey) -> Option<usize> {
+        Some(self.peak(api as i16)?.load(Ordering::Relaxed))
+    }
+}
+
+/// Records the encoded size of a listing of type `R`, so that later requests of its API reserve enough memory.
+pub(crate) fn record_listing_size<R: Message>(resources: &Resources, encoded_bytes: usize) {
+    let bytes = encoded_bytes.saturating_mul(BUILT_BYTES_PER_ENCODED_BYTE);
+    if bytes > LISTING_BYTES_MIN
+        && let Some(peak) = R::API_KEY.and_then(|key| resources.listing_peaks.peak(key))
+    {
+        peak.fetch_max(bytes, Ordering::Relaxed);
+    }
+}
 
 /// Like [`visits_many_entries`], with a broker's metadata.
 pub(crate) fn visits_many_entries_on_broker(resources: &Resources, frame: &[u8]) -> bool {
@@ -27,16 +56,20 @@ pub(crate) fn visits_many_entries(metadata: &MetadataView, frame: &[u8]) -> bool
 
 /// Like [`estimate_large_response`], and also for the responses that list a broker's replicas, groups or transactions.
 pub(crate) fn estimate_large_response_on_broker(resources: &Resources, frame: &[u8]) -> Option<usize> {
-    match peek_api_key(frame)? {
+    let api = peek_api_key(frame)?;
+    match api {
         ApiKey::DescribeLogDirs => {
             // The probes between brokers name no topics, and must not wait.
             let (request, _) = decode::<DescribeLogDirsRequest>(frame)?;
-            to_large_response_bytes(request.topics.is_none().then(|| resources.replicas_count())?)
+            to_large_response_bytes(
+                request.topics.is_none().then(|| resources.replicas_count())?,
+                BUILT_ENTRY_BYTES,
+            )
         }
         ApiKey::OffsetFetch => {
             let (request, _) = decode::<OffsetFetchRequest>(frame)?;
             let lists_all = request.topics.is_none() || request.groups.iter().any(|group| group.topics.is_none());
-            lists_all.then_some(LISTING_BYTES)
+            resources.listing_peaks.estimate(api).filter(|_| lists_all)
         }
         ApiKey::ListGroups
         | ApiKey::DescribeGroups
@@ -45,17 +78,17 @@ pub(crate) fn estimate_large_response_on_broker(resources: &Resources, frame: &[
         | ApiKey::StreamsGroupDescribe
         | ApiKey::DescribeShareGroupOffsets
         | ApiKey::ListTransactions
-        | ApiKey::DescribeTransactions => Some(LISTING_BYTES),
+        | ApiKey::DescribeTransactions => resources.listing_peaks.estimate(api),
         _ => estimate_large_response(&resources.metadata, frame),
     }
 }
 
-/// Returns the approximate size in bytes of a response with many metadata entries, or `None` for any other request.
+/// Returns the approximate memory in bytes for a response with many metadata entries, or `None` for any other request.
 pub(crate) fn estimate_large_response(metadata: &MetadataView, frame: &[u8]) -> Option<usize> {
     let estimate: fn(&MetadataImage, &[u8]) -> Option<usize> = match peek_api_key(frame) {
         Some(ApiKey::Metadata) => estimate_metadata,
         Some(ApiKey::DescribeTopicPartitions) => estimate_topic_partitions,
-        Some(ApiKey::DescribeConfigs) => |_, frame| estimate_configs(frame),
+        Some(ApiKey::DescribeConfigs) => return estimate_config_bytes(frame),
         Some(ApiKey::ListConfigResources) => |image, _| Some(image.topics.by_id.len() + image.configs.resources.len()),
         Some(ApiKey::DescribeAcls) => |image, _| Some(image.acls.len()),
         Some(ApiKey::DescribeClientQuotas) => |image, _| Some(image.client_quotas.len()),
@@ -63,11 +96,11 @@ pub(crate) fn estimate_large_response(metadata: &MetadataView, frame: &[u8]) -> 
         Some(ApiKey::DescribeDelegationToken) => |image, _| Some(image.delegation_tokens.len()),
         _ => return None,
     };
-    to_large_response_bytes(estimate(&metadata.newest().image, frame)?)
+    to_large_response_bytes(estimate(&metadata.newest().image, frame)?, BUILT_ENTRY_BYTES)
 }
 
-fn to_large_response_bytes(entries: usize) -> Option<usize> {
-    (entries > INLINE_ENTRIES_MAX).then(|| entries.saturating_mul(ENTRY_BYTES))
+fn to_large_response_bytes(entries: usize, entry_bytes: usize) -> Option<usize> {
+    (entries > INLINE_ENTRIES_MAX).then(|| entries.saturating_mul(entry_bytes))
 }
 
 fn estimate_metadata(image: &MetadataImage, frame: &[u8]) -> Option<usize> {
@@ -97,14 +130,16 @@ fn estimate_topic_partitions(image: &MetadataImage, frame: &[u8]) -> Option<usiz
     Some(count_partitions(named.filter_map(|topic| image.topics.get_by_name(&topic.name))).min(page))
 }
 
-fn estimate_configs(frame: &[u8]) -> Option<usize> {
+fn estimate_config_bytes(frame: &[u8]) -> Option<usize> {
     let (request, _) = decode::<DescribeConfigsRequest>(frame)?;
     let resources = request.resources.iter();
     let keys = resources.map(|resource| match ResourceType::from_id(resource.resource_type) {
         Some(ResourceType::Broker | ResourceType::BrokerLogger) => KEYS_PER_BROKER,
         _ => KEYS_PER_TOPIC,
     });
-    Some(keys.sum())
+    let synonym_bytes = usize::from(request.include_synonyms) * CONFIG_SYNONYM_BYTES;
+    let documentation_bytes = usize::from(request.include_documentation) * CONFIG_DOCUMENTATION_BYTES;
+    to_large_response_bytes(keys.sum(), CONFIG_BYTES + synonym_bytes + documentation_bytes)
 }
 
 fn count_partitions<'a>(topics: impl Iterator<Item = &'a TopicImage>) -> usize {
@@ -119,10 +154,16 @@ fn decode<R: Message>(frame: &[u8]) -> Option<(R, i16)> {
     Some((R::decode(&mut decoder, version).ok()?, version))
 }
 
-/// The approximate size of an encoded entry.
-const ENTRY_BYTES: usize = 64;
-/// The assumed size of a response whose entries only a coordinator can count.
-const LISTING_BYTES: usize = 128 * 1024;
+/// The approximate memory for an entry's structure, its allocations and its encoding, such as a topic with one partition.
+const BUILT_ENTRY_BYTES: usize = 512;
+/// The approximate ratio of a listing's memory to its encoded size.
+const BUILT_BYTES_PER_ENCODED_BYTE: usize = 6;
+/// The assumed memory for a listing until its API has had a larger one.
+const LISTING_BYTES_MIN: usize = 128 * 1024;
+/// The approximate encoded size of a config. DescribeConfigs holds only the encoding.
+const CONFIG_BYTES: usize = 48;
+const CONFIG_SYNONYM_BYTES: usize = 48;
+const CONFIG_DOCUMENTATION_BYTES: usize = 128;
 /// The approximate number of config keys of a broker.
 const KEYS_PER_BROKER: usize = 400;
 /// The approximate number of config keys of a topic. Groups and client metrics subscriptions have fewer.
