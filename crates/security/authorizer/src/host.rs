@@ -1,4 +1,4 @@
-//! The hosts of ACLs: single addresses in Java's text form, and address ranges in CIDR notation (KIP-1276).
+//! The hosts of ACLs: single addresses, and address ranges in CIDR notation (KIP-1276).
 //!
 //! Ranges are parsed as Kafka parses them, including unusual forms such as leading zeros, because a DENY ACL that Kafka
 //! has stored must match the same clients here.
@@ -37,6 +37,21 @@ impl AddressRange {
         } else {
             Self::parse_ipv4(text, address, prefix)
         }
+    }
+
+    /// Returns the addresses that an ACL's host stands for. Returns `None` if comparing the host with the text of a client's
+    /// address suffices, as for the wildcard, a host name or the result of [`java_host_address`].
+    pub(crate) fn of_host(host: &str) -> Option<Self> {
+        if host.contains('/') {
+            return Self::parse(host).ok();
+        }
+        let address = parse_literal(host).filter(|address| java_host_address(*address) != host)?;
+        let prefix_length = if address.is_ipv4() {
+            Ipv4Addr::BITS
+        } else {
+            Ipv6Addr::BITS
+        };
+        Some(Self { address, prefix_length })
     }
 
     fn parse_ipv4(text: &str, address: &str, prefix: &str) -> Result<Self, InvalidRange> {
@@ -85,8 +100,8 @@ impl AddressRange {
     }
 }
 
-/// Formats an address as Java's `InetAddress.getHostAddress` does. The host of an ACL for a single address must equal
-/// this text: `0:0:0:0:0:0:0:1` matches the IPv6 loopback address, and `::1` does not.
+/// Formats an address as Java's `InetAddress.getHostAddress` does. Before version 4.4.1, Kafka matches an ACL for a
+/// single address only in this form: `0:0:0:0:0:0:0:1` matches the IPv6 loopback address, and `::1` does not.
 pub fn java_host_address(ip: IpAddr) -> String {
     match ip.to_canonical() {
         IpAddr::V4(ip) => ip.to_string(),
@@ -94,9 +109,23 @@ pub fn java_host_address(ip: IpAddr) -> String {
     }
 }
 
-/// Parses a client's address, ignoring its IPv6 zone.
-pub(crate) fn parse_client_address(host: &str) -> Option<IpAddr> {
-    host.split('%').next()?.parse().ok()
+/// Parses a single address as Kafka 4.4.1 does: leading zeros are decimal, an IPv6 zone is ignored, and an IPv4-mapped address
+/// is an IPv4 address.
+fn parse_literal(host: &str) -> Option<IpAddr> {
+    if !host.contains(':') {
+        let octets = host
+            .split('.')
+            .map(|part| u8::try_from(decimal(part, usize::MAX)?).ok());
+        return <[u8; 4]>::try_from(octets.collect::<Option<Vec<u8>>>()?)
+            .ok()
+            .map(IpAddr::from);
+    }
+    let zone = host.split_once('%').map_or("", |(_, zone)| zone);
+    let is_valid_zone = zone
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte));
+    let address = java_ipv6(host).filter(|_| is_valid_zone && !host.starts_with('['))?;
+    Some(address.to_canonical())
 }
 
 /// Parses an IPv6 address as Java does, which allows brackets, a zone and surplus leading zeros.

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use crate::host::{AddressRange, parse_client_address};
+use crate::host::AddressRange;
 use crate::{Acl, Operation, PatternType, PermissionType, ResourceType, Subject, WILDCARD, WILDCARD_PRINCIPAL};
 
 #[derive(Clone, Debug, Default)]
@@ -32,7 +32,7 @@ struct Pattern {
     name: Box<str>,
     /// The grants for single hosts and the wildcard host, sorted by key.
     grants: Vec<Grant>,
-    /// The grants for address ranges, sorted by key.
+    /// The grants for address ranges and for other spellings of single addresses, sorted by key.
     range_grants: Vec<Grant>,
 }
 
@@ -42,7 +42,7 @@ struct Grant {
     hash: u64,
     principal: Arc<str>,
     host: Arc<str>,
-    /// The parsed host, if it is a range.
+    /// The parsed host of a range grant.
     range: Option<Box<AddressRange>>,
     allowed: Operations,
     denied: Operations,
@@ -104,7 +104,7 @@ impl Patterns {
         }
         let pattern = self.find_or_insert_node(&acl.resource_name).pattern(acl.pattern_type);
         let pattern = pattern.get_or_insert_with(|| Arc::new(Pattern::new(&acl.resource_name)));
-        let range = AddressRange::parse(&acl.host).ok();
+        let range = AddressRange::of_host(&acl.host);
         let grants = Arc::make_mut(pattern).grants_mut(range);
         let key = Key::new(&acl.principal, &acl.host);
         let position = grants.binary_search_by(|grant| grant.key().cmp(&key));
@@ -125,7 +125,7 @@ impl Patterns {
         let pattern = self.find_or_insert_node(&acl.resource_name).pattern(acl.pattern_type);
         if let Some(existing) = pattern {
             let existing = Arc::make_mut(existing);
-            let grants = existing.grants_mut(AddressRange::parse(&acl.host).ok());
+            let grants = existing.grants_mut(AddressRange::of_host(&acl.host));
             let key = Key::new(&acl.principal, &acl.host);
             if let Ok(position) = grants.binary_search_by(|grant| grant.key().cmp(&key)) {
                 if let Some(field) = grants[position].operations_mut(acl.permission_type) {
@@ -416,7 +416,7 @@ impl Pattern {
         let order = |grant: &Grant| (grant.hash, &*grant.principal).cmp(&(key.hash, key.principal));
         let start = self.range_grants.partition_point(|grant| order(grant).is_lt());
         let end = self.range_grants.partition_point(|grant| order(grant).is_le());
-        let client = (start < end).then(|| parse_client_address(key.host)).flatten();
+        let client = (start < end).then(|| key.host.parse().ok()).flatten();
         self.range_grants[start..end].iter().filter(move |grant| {
             let pair = grant.range.as_deref().zip(client);
             pair.is_some_and(|(range, client)| range.contains(client))
@@ -474,6 +474,7 @@ fn is_indexed(pattern_type: PatternType) -> bool {
 
 fn subject_keys<'a>(subject: &Subject<'a>) -> Keys<'a> {
     let Subject { principal, host } = *subject;
+    let host = host.split_once('%').map_or(host, |(address, _zone)| address);
     let exact = Some(Key::new(principal, host));
     let any_principal = (principal != WILDCARD_PRINCIPAL).then(|| Key::new(WILDCARD_PRINCIPAL, host));
     let any_host = |key: Option<Key<'a>>| {

@@ -62,16 +62,32 @@ fn ranges_are_validated_and_matched_as_in_kafka() {
 }
 
 #[test]
-fn a_single_address_matches_only_in_the_text_form_of_java() {
+fn a_single_address_matches_in_every_spelling() {
     for (host, client, expected) in [
         ("0:0:0:0:0:0:0:1", "::1", true),
-        ("::1", "::1", false),
+        ("::1", "::1", true),
+        ("::1", "::2", false),
+        ("2001:DB8:0::0001", "2001:db8::1", true),
+        ("::ffff:10.0.0.7", "10.0.0.7", true),
+        ("0010.0.0.07", "10.0.0.7", true),
+        ("010.0.0.7", "8.0.0.7", false),
+        ("10.7", "10.0.0.7", false),
+        ("266.0.0.7", "10.0.0.7", false),
+        ("[::1]", "::1", false),
+        ("localhost", "127.0.0.1", false),
+        ("fe80::1%eth0", "fe80::1%2", true),
+        ("fe80:0:0:0:0:0:0:1", "fe80::1%2", true),
+        ("fe80::1%", "fe80::1", false),
+        ("fe80::1%a b", "fe80::1", false),
         ("10.0.0.7", "::ffff:10.0.0.7", true),
         ("10.0.0.0/8", "::ffff:10.0.0.7", true),
         ("::/0", "::ffff:10.0.0.7", false),
     ] {
-        let client = java_host_address(client.parse().unwrap());
+        let (address, zone) = client.split_at(client.find('%').unwrap_or(client.len()));
+        let client = java_host_address(address.parse().unwrap()) + zone;
         let allowed = may_write(&[(host, PermissionType::ALLOW)], &client);
-        assert_eq!(allowed, [expected; 2], "{host} for {client}");
+        assert_eq!(allowed, [expected; 2], "ALLOW {host} for {client}");
+        let denied = may_write(&[("*", PermissionType::ALLOW), (host, PermissionType::DENY)], &client);
+        assert_eq!(denied, [!expected; 2], "DENY {host} for {client}");
     }
 }

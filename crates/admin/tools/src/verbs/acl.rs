@@ -114,7 +114,7 @@ impl Selection {
         })
     }
 
-    /// Returns the host in the form that brokers compare, in which IPv6 addresses are not abbreviated.
+    /// Returns the host in the form that brokers of every version match, in which IPv6 addresses are not abbreviated.
     fn canonical_host(&self) -> Result<String, Failure> {
         let host = self.host.as_deref().unwrap_or(WILDCARD);
         match host.parse() {
