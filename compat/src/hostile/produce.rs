@@ -18,6 +18,8 @@ const COMPACTED: &str = "hostile-produce-compacted";
 /// The topic for test rows in which Klamm appends more records than Apache Kafka. These rows use a separate topic, so that
 /// the offsets in all other rows are the same for both implementations.
 const DUPLICATES: &str = "hostile-produce-twice";
+/// The topic for wrong offset deltas, which Apache Kafka stores before version 4.4.1.
+const DELTAS: &str = "hostile-produce-deltas";
 const PIPELINED: &str = "hostile-produce-pipelined";
 const SMALL: &str = "hostile-produce-small";
 const APPEND_TIME: &str = "hostile-produce-append-time";
@@ -29,6 +31,7 @@ pub(crate) fn rows(node: &Node) -> Result<Vec<Row>> {
     let id: Uuid = create_topic(node, TOPIC, 2, &[])?.parse()?;
     create_topic(node, COMPACTED, 1, &[("cleanup.policy", "compact")])?;
     create_topic(node, DUPLICATES, 1, &[])?;
+    create_topic(node, DELTAS, 1, &[])?;
     create_topic(node, PIPELINED, 1, &[])?;
     create_topic(node, SMALL, 1, &[("max.message.bytes", "200")])?;
     create_topic(node, APPEND_TIME, 1, &[("message.timestamp.type", "LogAppendTime")])?;
@@ -270,12 +273,19 @@ fn records() -> Result<Vec<Row>> {
     let value_length = |name: &str, length| row(name, 1, &[record(0, 1, b"k", length, b"v", 0)]);
     let header_count = |name: &str, count| row(name, 1, &[record(0, 1, b"k", 1, b"v", count)]);
     let good = |delta| record(delta, 1, b"k", 1, b"v", 0);
+    let deltas = |name: &str, count, records: &[Vec<u8>]| {
+        produce_row(
+            DELTAS,
+            &format!("records: {name}"),
+            with_records(count, &records.concat()),
+        )
+    };
     Ok(vec![
         row("as they should be", 2, &[good(0), good(1)])?,
         row("offset deltas all 0", 2, &[good(0), good(0)])?,
-        row("offset deltas out of order", 2, &[good(1), good(0)])?,
-        row("offset deltas with a gap", 2, &[good(0), good(2)])?,
-        row("negative offset delta", 1, &[good(-1)])?,
+        deltas("offset deltas out of order", 2, &[good(1), good(0)])?,
+        deltas("offset deltas with a gap", 2, &[good(0), good(2)])?,
+        deltas("negative offset delta", 1, &[good(-1)])?,
         row("key longer than the record", 1, &[record(0, 100, b"k", 1, b"v", 0)])?,
         row("key of length -2", 1, &[record(0, -2, b"", 1, b"v", 0)])?,
         row("value of length -2", 1, &[record(0, 1, b"k", -2, b"", 0)])?,

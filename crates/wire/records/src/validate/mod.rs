@@ -308,8 +308,8 @@ fn check_header(header: &BatchHeader, context: &ValidationContext<'_>) -> Result
 /// The result of scanning the records of a valid batch.
 struct Scan {
     max_timestamp: Timestamp,
-    /// Whether the offset deltas of the records are 0, 1, 2 and so on. If they are not, Klamm rewrites the batch. Kafka
-    /// rewrites only a compressed batch, and stores an uncompressed batch with its wrong offsets.
+    /// Whether the offset deltas of the records are 0, 1, 2 and so on. If some are 0 instead, Klamm renumbers the
+    /// records. Kafka 4.4.1 rejects such a batch, but kayrock 0.1, on which Elixir's KafkaEx is built, sets no offset deltas.
     offsets_are_dense: bool,
     /// The total decompressed size of the records.
     uncompressed_bytes: u64,
@@ -336,7 +336,13 @@ fn scan_records(
         scan.max_timestamp = scan.max_timestamp.max(encoded);
         scan.offsets_are_dense &= i64::from(summary.offset_delta) == i64::from(index);
         scan.uncompressed_bytes += summary.size_bytes;
-        if rules.is_compacted && summary.key_size < 0 {
+        if summary.offset_delta != 0 && i64::from(summary.offset_delta) != i64::from(index) {
+            rejected.push(index, false, || {
+                let delta = summary.offset_delta;
+                let partition = context.partition;
+                format!("Record {index} has offset delta {delta} but expected {index} in topic partition {partition}")
+            });
+        } else if rules.is_compacted && summary.key_size < 0 {
             rejected.push(index, false, || {
                 let partition = context.partition;
                 format!("Compacted topic cannot accept message without key in topic partition {partition}")

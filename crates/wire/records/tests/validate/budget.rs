@@ -140,13 +140,13 @@ fn gzip_with_many_empty_members_is_deferred() {
 /// Only scanning the records reveals that a batch must be recompressed to fix its offsets.
 #[test]
 fn a_batch_that_needs_recompression_costs_more() {
-    let with_gap = |records| {
+    let misnumbered = |records| {
         let uncompressed = batch(Compression::None, records);
         let mut body = uncompressed[61..].to_vec();
-        // The first record's offset delta follows its size, attributes and timestamp delta. Change the offset delta from 0
-        // to 1.
-        assert_eq!(body[..5], [0xde, 0x0f, 0, 0, 0]);
-        body[4] = 2;
+        // The second record's offset delta follows its size, attributes and timestamp delta. Change the offset delta from 1
+        // to 0.
+        assert_eq!(body[1009..1014], [0xde, 0x0f, 0, 0, 2]);
+        body[1013] = 0;
         let mut bytes = uncompressed[..61].to_vec();
         bytes.extend(zstd::bulk::compress(&body, 1).unwrap());
         bytes[22] |= CompressionType::Zstd.id();
@@ -154,9 +154,9 @@ fn a_batch_that_needs_recompression_costs_more() {
         bytes
     };
     assert!(matches!(
-        check_inline(&mut Budget::default(), &with_gap(100), None),
+        check_inline(&mut Budget::default(), &misnumbered(100), None),
         Some(Ok(_))
     ));
-    assert!(check_inline(&mut Budget::default(), &with_gap(200), None).is_none());
-    assert!(is_accepted(&with_gap(200)));
+    assert!(check_inline(&mut Budget::default(), &misnumbered(200), None).is_none());
+    assert!(is_accepted(&misnumbered(200)));
 }

@@ -202,10 +202,31 @@ fn records_without_timestamp_pass() {
 }
 
 #[test]
-fn wrong_offset_deltas_are_renumbered() {
-    // The records have the offset deltas 0, 0, 5 instead of 0, 1, 2.
-    let record = |delta: u8| [12, 0, 0, delta << 1, 1, 1, 0];
-    let uncompressed = [record(0), record(0), record(5)].concat();
+fn a_wrong_offset_delta_is_rejected() {
+    // The records have the offset deltas 0, 1, 5.
+    let uncompressed = [0, 1, 5].map(|delta: u8| [12, 0, 0, delta << 1, 1, 1, 0]).concat();
+    let compressed = zstd::bulk::compress(&uncompressed, 3).unwrap();
+    for mut bytes in [
+        raw(&uncompressed, 3),
+        raw_compressed(CompressionType::Zstd, &compressed, 3),
+    ] {
+        let error = validate(&mut bytes, &rules()).unwrap_err();
+        assert_eq!(error.code(), ErrorCode::INVALID_RECORD);
+        let [rejected] = error.record_errors() else {
+            panic!("{error}")
+        };
+        assert_eq!(rejected.batch_index, 2);
+        assert!(
+            rejected
+                .message
+                .starts_with("Record 2 has offset delta 5 but expected 2 in topic partition ")
+        );
+    }
+}
+
+#[test]
+fn records_without_offset_deltas_are_renumbered() {
+    let uncompressed = [12, 0, 0, 0, 1, 1, 0].repeat(3);
     let compressed = zstd::bulk::compress(&uncompressed, 3).unwrap();
     for mut bytes in [
         raw(&uncompressed, 3),
