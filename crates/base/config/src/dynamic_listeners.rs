@@ -11,7 +11,12 @@ use crate::node::NodeConfig;
 
 /// The connection limits of a listener, for which a dynamic update takes effect immediately. With a listener prefix, these
 /// keys can also be set as a cluster-wide default.
-pub(crate) const LIMIT_KEYS: [&str; 3] = ["max.connection.creation.rate", "max.connections", "num.network.threads"];
+pub(crate) const LIMIT_KEYS: [&str; 4] = [
+    "max.connection.creation.rate",
+    "max.connections",
+    "num.network.threads",
+    "ssl.max.net.write.buffer.bytes",
+];
 
 /// Returns whether ignoring a broker key could admit a client that the operator meant to reject.
 pub fn is_security_key(name: &str) -> bool {
@@ -24,7 +29,8 @@ pub fn is_security_key(name: &str) -> bool {
         "security.providers",
     ];
     let is_mechanism_key = base != name && (base.contains(".sasl.") || base.ends_with(".connections.max.reauth.ms"));
-    exact_names.contains(&base) || base.starts_with("ssl.") || base.starts_with("sasl.") || is_mechanism_key
+    let is_tls_key = base.starts_with("ssl.") && !LIMIT_KEYS.contains(&base);
+    exact_names.contains(&base) || is_tls_key || base.starts_with("sasl.") || is_mechanism_key
 }
 
 /// Returns the security settings that a listener reads only when it is opened, both the listener-specific settings and the

@@ -39,6 +39,7 @@ pub const NO_EFFECT_KEYS: &[&str] = &[
     "share.fetch.purgatory.purge.interval.requests",
     "socket.connection.setup.timeout.max.ms",
     "socket.connection.setup.timeout.ms",
+    "ssl.max.net.write.buffer.bytes",
     "streams.assignor.offload.enable",
     "transaction.abort.timed.out.transaction.cleanup.interval.ms",
     "transaction.remove.expired.transaction.cleanup.interval.ms",

@@ -27,10 +27,12 @@ const NEW_IN_4_4: &[&str] = &[
     "log.remote.copy.lag.bytes",
     "log.remote.copy.lag.ms",
     "max.decompressed.message.bytes",
+    "max.partitions.per.fetch.session",
     "remote.copy.lag.bytes",
     "remote.copy.lag.ms",
     "sasl.oauthbearer.allow.unverified.audience",
     "sasl.oauthbearer.allow.unverified.issuer",
+    "ssl.max.net.write.buffer.bytes",
     "streams.assignor.name",
     "streams.rack.aware.assignment.tags",
 ];

@@ -8,6 +8,11 @@ use std::path::{Path, PathBuf};
 use klamm_config::{DefaultValue, Definition, Importance, SchemaValidation, Scope, UpdateMode};
 
 const KAFKA_DEFINITIONS: &str = include_str!("fixtures/configs-4.4.tsv");
+/// The public keys that Kafka 4.4.1 adds, in the fixture's format. They are transcribed from its ConfigDefs.
+const ADDED_IN_4_4_1: [&str; 2] = [
+    "broker\tmax.partitions.per.fetch.session\tint\t10000\t[1,...]\tmedium",
+    "broker\tssl.max.net.write.buffer.bytes\tint\t131072\t[65536,...,1048576]\tlow\tcluster-wide",
+];
 
 fn parse_scope(name: &str) -> Scope {
     match name.split(':').next() {
@@ -56,7 +61,7 @@ fn columns(definition: &Definition) -> Vec<String> {
 #[test]
 fn key_definitions_match_kafka() {
     let mut expected: BTreeMap<(Scope, String), Vec<String>> = BTreeMap::new();
-    for line in KAFKA_DEFINITIONS.lines().skip(1) {
+    for line in KAFKA_DEFINITIONS.lines().skip(1).chain(ADDED_IN_4_4_1) {
         let mut fields: Vec<String> = line.split('\t').map(str::to_owned).collect();
         fields.resize(8, String::new());
         let scope = parse_scope(&fields.remove(0));
@@ -76,7 +81,7 @@ fn key_definitions_match_kafka() {
     let is_own = |name: &str| name.starts_with("klamm.") || SchemaValidation::KEYS.contains(&name);
     actual.retain(|(_, name), row| !is_own(name) || row[6] != "internal");
     assert_eq!(actual.len(), expected.len());
-    assert_eq!(actual.len(), 457);
+    assert_eq!(actual.len(), 459);
 }
 
 #[test]
@@ -145,8 +150,12 @@ fn keys_without_effect_are_listed() {
                 .filter(|key| key.starts_with("ssl."));
             let key = tls_key.unwrap_or(name);
             let is_referenced = words.contains(&*constant_of(key)) || sources.contains(&format!("\"{key}\""));
-            // The code refers to these thread counts only to validate a dynamic change.
-            let only_validated = ["background.threads", "remote.log.manager.follower.thread.pool.size"];
+            // The code refers to these keys only to validate a dynamic change.
+            let only_validated = [
+                "background.threads",
+                "remote.log.manager.follower.thread.pool.size",
+                "ssl.max.net.write.buffer.bytes",
+            ];
             let is_used = is_referenced && !only_validated.contains(name);
             assert_eq!(
                 !is_used,

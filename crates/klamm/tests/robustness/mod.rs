@@ -14,5 +14,6 @@ mod node;
 mod restricted_hosts;
 mod producer_limit;
 mod quota_tables;
+mod request_checks;
 mod response_memory;
 mod write_failures;

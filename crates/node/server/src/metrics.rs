@@ -268,6 +268,9 @@ metrics! {
     FETCH_SESSION_EVICTIONS "kafka_server_fetchsessioncache_incrementalfetchsessionevictions_total"
         Some("kafka.server:type=FetchSessionCache,name=IncrementalFetchSessionEvictionsPerSec"),
         "Number of incremental fetch sessions evicted from the cache";
+    FETCH_SESSIONS_TOO_LARGE "kafka_server_fetchsessioncache_fetchsessionpartitionlimitexceeded_total"
+        Some("kafka.server:type=FetchSessionCache,name=FetchSessionPartitionLimitExceededPerSec"),
+        "Number of fetches that got no session, or lost theirs, because of max.partitions.per.fetch.session";
     SHARE_SESSIONS "kafka_server_sharesessioncache_sharesessionscount"
         Some("kafka.server:type=ShareSessionCache,name=ShareSessionsCount"), "Number of share sessions";
     SHARE_SESSIONS_MAX "klamm_share_sessions_max" None,

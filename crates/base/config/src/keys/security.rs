@@ -71,6 +71,9 @@ keys! {
     SSL_ALLOW_DN_CHANGES: bool = low("ssl.allow.dn.changes", "false");
     /// Whether a dynamic key store update may change the certificate's subject alternative names.
     SSL_ALLOW_SAN_CHANGES: bool = low("ssl.allow.san.changes", "false");
+    /// Maximum size of a connection's unsent TLS key updates in Apache Kafka. Klamm queues at most one key update.
+    SSL_MAX_NET_WRITE_BUFFER_BYTES: i32 =
+        low("ssl.max.net.write.buffer.bytes", "131072").between(65_536, 1_048_576).cluster_wide();
     /// Enabled SASL mechanisms.
     SASL_ENABLED_MECHANISMS: Vec<String> = medium("sasl.enabled.mechanisms", "GSSAPI").set_of(&[]).per_broker();
     /// SASL mechanism between brokers.

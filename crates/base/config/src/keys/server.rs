@@ -81,6 +81,9 @@ keys! {
     /// Maximum number of cached incremental fetch sessions.
     MAX_INCREMENTAL_FETCH_SESSION_CACHE_SLOTS: i32 =
         medium("max.incremental.fetch.session.cache.slots", "1000").at_least(0);
+    /// Maximum number of partitions in one fetch session. A larger fetch is served without a session. The default applies only to
+    /// consumers, and a value that you set also to followers.
+    MAX_PARTITIONS_PER_FETCH_SESSION: i32 = medium("max.partitions.per.fetch.session", "10000").at_least(1);
     /// Maximum number of partitions in one DescribeTopicPartitions response.
     MAX_REQUEST_PARTITION_SIZE_LIMIT: i32 = medium("max.request.partition.size.limit", "2000").at_least(1);
     /// Names of the providers that resolve ${provider:path:key} in values.

@@ -142,7 +142,6 @@ impl Broker {
             ..
         } = parts;
         let protocols = config.get(keys::GROUP_COORDINATOR_REBALANCE_PROTOCOLS);
-        let slots = config.get(keys::MAX_INCREMENTAL_FETCH_SESSION_CACHE_SLOTS);
         let metrics = BrokerMetrics::new(&io, &config, &metadata, &configs);
         let telemetry = ClientTelemetry::start(&io, &config, metadata.clone());
         let static_quota = StaticQuota::start(&io, &config, &metadata, &security);
@@ -163,7 +162,7 @@ impl Broker {
             telemetry,
             authorization: authorization.map(|authorization| authorization.with_metrics(&io, "broker")),
             node_id: config.node_id(),
-            fetch_sessions: FetchSessionCache::new(usize::try_from(slots).unwrap_or(0), SESSION_EVICTION_MS),
+            fetch_sessions: FetchSessionCache::from_config(&config),
             fetch_max_bytes: config.get(keys::FETCH_MAX_BYTES),
             rack: config.get(keys::BROKER_RACK),
             redirects_to_racks: config
@@ -245,6 +244,7 @@ impl Collect for BrokerState {
         }
         for (metric, count) in [
             (&metrics::FETCH_SESSION_EVICTIONS, sessions.evictions),
+            (&metrics::FETCH_SESSIONS_TOO_LARGE, sessions.oversized),
             (
                 &metrics::SHARE_SESSION_EVICTIONS,
                 self.resources.share_session_evictions(),
@@ -267,6 +267,3 @@ impl Collect for BrokerState {
 /// The client IDs that brokers use to read records for lag metrics and for the console.
 pub const LAG_CLIENT: &str = "klamm-lag";
 pub const CONSOLE_CLIENT: &str = "klamm-console";
-
-/// A fetch session that is idle for this long can be evicted (`FetchSession` in Kafka).
-const SESSION_EVICTION_MS: i64 = 120_000;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 
 use arc_swap::ArcSwapOption;
+use klamm_config::{NodeConfig, keys};
 use klamm_io::Random;
 use klamm_io::sharding::{ShardedMap, ShardedMapGuard};
 use klamm_types::{ErrorCode, PartitionId, Timestamp};
@@ -24,6 +25,9 @@ type Priority = (bool, usize);
 #[derive(Debug)]
 pub(crate) struct FetchSessionCache {
     slots_max: usize,
+    size_limits: SessionSizeLimits,
+    /// The number of fetches that exceeded `size_limits`.
+    oversized: AtomicU64,
     /// The number of replicas on this broker, which raises the partition limit.
     replicas_count: AtomicUsize,
     eviction_ms: i64,
@@ -32,6 +36,13 @@ pub(crate) struct FetchSessionCache {
     partitions: AtomicUsize,
     evictions: AtomicU64,
     rejection: ArcSwapOption<Rejection>,
+}
+
+/// The maximum number of partitions in one session.
+#[derive(Clone, Copy, Debug)]
+struct SessionSizeLimits {
+    consumer: usize,
+    follower: usize,
 }
 
 #[derive(Debug)]
@@ -62,6 +73,7 @@ pub(crate) struct CacheUsage {
     pub(crate) partitions: usize,
     pub(crate) partitions_max: usize,
     pub(crate) evictions: u64,
+    pub(crate) oversized: u64,
 }
 
 /// The part of a fetch request that concerns sessions.
@@ -76,9 +88,27 @@ pub(crate) struct SessionRequest<'a> {
 }
 
 impl FetchSessionCache {
-    pub(crate) fn new(slots_max: usize, eviction_ms: i64) -> Self {
+    /// Creates a broker's cache. The default of `max.partitions.per.fetch.session` spares followers, because a follower without a
+    /// session would list all its partitions in every fetch, and the limit on all sessions already protects the broker's memory.
+    pub(crate) fn from_config(config: &NodeConfig) -> Self {
+        let slots = config.get(keys::MAX_INCREMENTAL_FETCH_SESSION_CACHE_SLOTS);
+        let mut cache = Self::new(slots.unsigned_abs() as usize, EVICTION_MS);
+        let key = keys::MAX_PARTITIONS_PER_FETCH_SESSION;
+        cache.size_limits.consumer = config.get(key).unsigned_abs() as usize;
+        if config.properties().contains(key.name()) {
+            cache.size_limits.follower = cache.size_limits.consumer;
+        }
+        cache
+    }
+
+    fn new(slots_max: usize, eviction_ms: i64) -> Self {
         Self {
             slots_max,
+            size_limits: SessionSizeLimits {
+                consumer: usize::MAX,
+                follower: usize::MAX,
+            },
+            oversized: AtomicU64::new(0),
             replicas_count: AtomicUsize::new(0),
             eviction_ms,
             sessions: ShardedMap::default(),
@@ -111,6 +141,7 @@ impl FetchSessionCache {
             partitions: self.partitions.load(Ordering::Relaxed),
             partitions_max: self.partitions_max(),
             evictions: self.evictions.load(Ordering::Relaxed),
+            oversized: self.oversized.load(Ordering::Relaxed),
         }
     }
 
@@ -172,7 +203,10 @@ impl FetchSessionCache {
         results: Vec<(PartitionRequest, ReportedState)>,
     ) -> Key {
         let partitions_count = results.len();
-        if partitions_count == 0 || partitions_count > self.partitions_max() {
+        if partitions_count == 0
+            || !self.check_size(is_follower, partitions_count)
+            || partitions_count > self.partitions_max()
+        {
             return 0;
         }
         // Do not cache overlong topic names, because the cache limits only the number of partitions, not their size.
@@ -218,7 +252,7 @@ impl FetchSessionCache {
         }
         let previous = entry.partitions_count.load(Ordering::Relaxed);
         let total = self.partitions.load(Ordering::Relaxed) - previous + partitions_count;
-        if total > self.partitions_max() {
+        if !self.check_size(entry.is_follower, partitions_count) || total > self.partitions_max() {
             // The client then sends a full fetch, and may have to continue without a session.
             self.evict(&mut sessions, id);
             return Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
@@ -227,6 +261,16 @@ impl FetchSessionCache {
         self.partitions.store(total, Ordering::Relaxed);
         self.clear_rejection();
         Ok(())
+    }
+
+    /// Returns whether one session may have this many partitions, and counts the fetch if not.
+    fn check_size(&self, is_follower: bool, partitions_count: usize) -> bool {
+        let SessionSizeLimits { consumer, follower } = self.size_limits;
+        let is_allowed = partitions_count <= if is_follower { follower } else { consumer };
+        if !is_allowed {
+            self.oversized.fetch_add(1, Ordering::Relaxed);
+        }
+        is_allowed
     }
 
     fn evict(&self, sessions: &mut LockedSessions<'_>, id: Key) {
@@ -301,6 +345,8 @@ impl Entry {
     }
 }
 
+/// A fetch session that is idle for this long can be evicted (`FetchSession` in Kafka).
+const EVICTION_MS: i64 = 120_000;
 /// The average number of partitions allowed per cache slot. Each cached partition takes about 300 bytes.
 const PARTITIONS_PER_SLOT: usize = 500;
 /// However many partitions a broker hosts, the cache has room for each of them in this many sessions.

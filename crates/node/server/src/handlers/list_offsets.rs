@@ -5,6 +5,9 @@
 //! latest tiered offset (-5), and version 11 the earliest offset pending upload (-6). Version 10 adds a timeout for
 //! searches of remote storage. Unlike in Kafka, the search for the maximum timestamp also covers remote storage.
 //!
+//! Every replica ID needs only Describe on the topic, as in Kafka 4.4. Requiring ClusterAction for IDs other than -1 would break
+//! the consumer of kafka-python 3.0.0 to 3.0.11, which sends 0, and `klamm mirror promote`, which sends -2 to its source.
+//!
 //! A tool can request a summary of the log in a tagged field, to compare the replicas of a leaderless partition.
 //!
 //! Timestamp lookups must read and decompress batches, so they do not run on a network thread.
