@@ -7,5 +7,6 @@ mod failover;
 mod listener;
 mod recordings;
 pub(crate) mod registry_node;
+mod rules;
 mod tools;
 mod validation;

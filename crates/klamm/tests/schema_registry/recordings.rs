@@ -37,7 +37,11 @@ fn the_topic_of_another_registry_is_served() {
 /// Sends the requests of a recording over one connection, and compares the responses.
 fn replay(api: &RegistryApi, name: &str) {
     let mut stream = api.connect();
-    for (line, exchange) in (1..).zip(recording(name)) {
+    for (line, mut exchange) in (1..).zip(recording(name)) {
+        // The recorded server drops rules, so the rest of the conversation depends on their absence.
+        if let Some(Value::Object(request)) = exchange.get_mut("request") {
+            request.shift_remove("ruleSet");
+        }
         let text = |field: &str| exchange[field].as_str().unwrap_or_default();
         let headers = exchange["headers"].as_object().into_iter().flatten();
         let api = headers.fold(api.clone(), |api, (name, value)| {

@@ -9,6 +9,8 @@ use md5::{Digest, Md5};
 use serde::{Deserialize, Deserializer, Serialize, de};
 use serde_json::Value;
 
+use crate::rule_set::{RULE_FIELDS, rules};
+
 /// A schema's text with everything else that determines its ID. All versions with that ID share one instance.
 #[derive(Debug)]
 pub struct Content {
@@ -27,7 +29,7 @@ pub struct Content {
 pub(crate) struct Attachments {
     pub(crate) references: Box<[Reference]>,
     pub(crate) metadata: Option<Box<Metadata>>,
-    /// Rules that Confluent's commercial registry stored. Clients execute them, so the registry only passes them on.
+    /// The rules of a data contract. Clients execute them, so the registry only passes them on.
     pub(crate) rule_set: Option<Box<Value>>,
 }
 
@@ -128,11 +130,6 @@ impl Metadata {
     }
 }
 
-pub(crate) fn has_rules(rule_set: &Value) -> bool {
-    let mut lists = RULE_LISTS.iter().filter_map(|list| rule_set.get(list)?.as_array());
-    lists.any(|rules| !rules.is_empty())
-}
-
 fn trimmed_lines(text: &str) -> impl Iterator<Item = &str> {
     text.lines().map(str::trim).filter(|line| !line.is_empty())
 }
@@ -157,11 +154,7 @@ fn compute_guid(text: &str, attachments: &Attachments) -> Guid {
     }
     if let Some(rule_set) = &attachments.rule_set {
         hash.update([1]);
-        for rule in RULE_LISTS
-            .iter()
-            .filter_map(|list| rule_set.get(list)?.as_array())
-            .flatten()
-        {
+        for rule in rules(rule_set) {
             for field in RULE_FIELDS.iter().filter_map(|field| rule.get(field)) {
                 hash_rule_field(&mut hash, field);
             }
@@ -209,18 +202,3 @@ fn coerce_properties<'de, D: Deserializer<'de>>(input: D) -> Result<BTreeMap<Str
     };
     properties.into_iter().map(coerce).collect()
 }
-
-const RULE_LISTS: [&str; 3] = ["migrationRules", "domainRules", "encodingRules"];
-const RULE_FIELDS: [&str; 11] = [
-    "name",
-    "doc",
-    "kind",
-    "mode",
-    "type",
-    "tags",
-    "params",
-    "expr",
-    "onSuccess",
-    "onFailure",
-    "disabled",
-];

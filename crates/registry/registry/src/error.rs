@@ -113,6 +113,7 @@ pub mod code {
     pub const REFERENCED: i32 = 42206;
     pub const INVALID_SUBJECT: i32 = 42208;
     pub const TOO_LARGE: i32 = 42209;
+    pub const INVALID_RULE_SET: i32 = 42210;
     pub const CONTEXT_NOT_EMPTY: i32 = 42211;
     pub const STORE_ERROR: i32 = 50001;
     pub const TIMEOUT: i32 = 50002;

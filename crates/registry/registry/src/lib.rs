@@ -15,6 +15,7 @@ mod error;
 mod record;
 mod request;
 mod response;
+mod rule_set;
 mod settings;
 mod source;
 mod state;

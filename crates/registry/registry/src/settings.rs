@@ -21,6 +21,10 @@ pub struct Config {
     pub(crate) default_metadata: Option<Box<Metadata>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) override_metadata: Option<Box<Metadata>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) default_rule_set: Option<Box<Value>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) override_rule_set: Option<Box<Value>>,
     /// The remaining settings, of which only `validateNewSchemas` has an effect. Updates preserve them for a swap back.
     #[serde(flatten)]
     pub(crate) other: Map<String, Value>,
@@ -75,6 +79,8 @@ impl Config {
             compatibility_group: self.compatibility_group.or(fallback.compatibility_group),
             default_metadata: self.default_metadata.or(fallback.default_metadata),
             override_metadata: self.override_metadata.or(fallback.override_metadata),
+            default_rule_set: self.default_rule_set.or(fallback.default_rule_set),
+            override_rule_set: self.override_rule_set.or(fallback.override_rule_set),
             other: fallback.other,
         }
     }

@@ -74,6 +74,10 @@ fn replay(registry: &mut Registry, name: &str) {
         if name == "final" {
             apply_deliberate_differences(&mut exchange);
         }
+        // The recorded server drops rules, so the rest of the conversation depends on their absence.
+        if let Some(Value::Object(request)) = exchange.get_mut("request") {
+            request.shift_remove("ruleSet");
+        }
         let text = |field: &str| exchange[field].as_str().unwrap_or_default();
         let body = exchange
             .get("request")

@@ -7,12 +7,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use klamm_schema::{Guid, Schema, SchemaType, Strictness};
+use serde_json::Value;
 
 use super::Call;
 use super::permissions::can_read_version;
-use crate::content::{Attachments, Content, Metadata, Reference, has_rules};
+use crate::content::{Attachments, Content, Metadata, Reference};
 use crate::error::{ApiError, ApiResult, code};
 use crate::request::SchemaRequest;
+use crate::rule_set;
 use crate::settings::{Config, Mode};
 use crate::source::{SchemaSource, check_reference_count, resolve_reference};
 use crate::state::{Entry, Version};
@@ -29,12 +31,17 @@ pub(super) struct Candidate<'a> {
     submitted: Arc<Content>,
     /// The metadata after inheritance and the config's defaults and overrides.
     pub(super) metadata: Option<Metadata>,
+    /// The request's rules in their stored form.
+    own_rule_set: Option<Value>,
+    /// The rules after inheritance and the config's defaults and overrides.
+    rule_set: Option<Value>,
     /// The parsed schema and its stored text. A request that repeats a stored text needs neither.
     parsed: OnceCell<ApiResult<(Schema, String)>>,
 }
 
 impl<'a> Candidate<'a> {
-    /// Resolves a request. Without a schema, it means the subject's latest one, so that a client can change only metadata.
+    /// Resolves a request. Without a schema, it means the subject's latest one, so that a client can change only metadata
+    /// or rules.
     pub(super) fn new(call: &'a Call<'a>, subject: &'a str, request: &'a SchemaRequest) -> ApiResult<Self> {
         let config = call.effective_config(subject);
         let is_import = call.state.effective_mode(subject) == Mode::Import;
@@ -67,6 +74,7 @@ impl<'a> Candidate<'a> {
                 config.override_metadata.as_deref(),
             ])
         };
+        let (own_rule_set, rule_set) = resolve_rule_sets(request, &config, is_import, latest)?;
         Ok(Self {
             call,
             subject,
@@ -76,6 +84,8 @@ impl<'a> Candidate<'a> {
             is_normalized,
             submitted,
             metadata,
+            own_rule_set,
+            rule_set,
             parsed: OnceCell::new(),
         })
     }
@@ -129,23 +139,18 @@ impl<'a> Candidate<'a> {
         self.parse().map(|_| None)
     }
 
-    /// Builds the content of a new version. Only an import takes the request's rules. A registration keeps those of the
-    /// previous version, because they may make clients encrypt fields.
+    /// Builds the content of a new version.
     pub(super) fn to_content(&self, version: i32) -> ApiResult<Content> {
         let mut attachments = Attachments {
             references: self.submitted.references().into(),
             metadata: self.metadata.clone().map(Box::new),
-            rule_set: self.request.rule_set.clone().filter(|rule_set| has_rules(rule_set)),
+            rule_set: self.rule_set.clone().map(Box::new),
         };
-        if !self.is_import {
-            if self.request.version.is_some_and(|version| version != 0)
-                || (has_version(self.metadata.as_ref()) && !self.names_version())
-            {
-                let properties = &mut attachments.metadata.get_or_insert_default().properties;
-                properties.insert(VERSION_PROPERTY.to_owned(), version.to_string());
-            }
-            let latest = self.call.state.latest(self.subject);
-            attachments.rule_set = latest.and_then(|entry| entry.content.rule_set().cloned().map(Box::new));
+        let is_numbered = self.request.version.is_some_and(|version| version != 0)
+            || (has_version(self.metadata.as_ref()) && !self.names_version());
+        if is_numbered && !self.is_import {
+            let properties = &mut attachments.metadata.get_or_insert_default().properties;
+            properties.insert(VERSION_PROPERTY.to_owned(), version.to_string());
         }
         Ok(Content::new(
             self.submitted.schema_type,
@@ -219,11 +224,41 @@ impl<'a> Candidate<'a> {
         stored.schema_type == self.submitted.schema_type
             && stored.references() == self.submitted.references()
             && (matches(self.metadata.as_ref()) || matches(self.request.metadata.as_ref()))
+            && self.matches_rules(stored.rule_set())
+    }
+
+    /// A serializer that sends only a text finds the version with any rules, and receives them in the response.
+    fn matches_rules(&self, stored: Option<&Value>) -> bool {
+        let own = self.own_rule_set.as_ref();
+        let has_text = self.request.schema.as_ref().is_some_and(|text| !text.trim().is_empty());
+        rule_set::is_equivalent(stored, self.rule_set.as_ref())
+            || (has_text && (own.is_none() || rule_set::is_equivalent(stored, own)))
     }
 
     fn names_version(&self) -> bool {
         has_version(self.request.metadata.as_ref())
     }
+}
+
+/// Returns the request's own rules, and those of a new version. A request without a rule set keeps the rules of the latest
+/// version, because they may make clients encrypt fields. An empty one removes them.
+fn resolve_rule_sets(
+    request: &SchemaRequest,
+    config: &Config,
+    is_import: bool,
+    latest: Option<&Arc<Content>>,
+) -> ApiResult<(Option<Value>, Option<Value>)> {
+    let requested = request.rule_set.as_deref();
+    if is_import {
+        return Ok((requested.cloned(), rule_set::merge([None, requested, None])));
+    }
+    let own = requested.map(rule_set::canonicalize).transpose()?;
+    let merged = rule_set::merge([
+        config.default_rule_set.as_deref(),
+        own.as_ref().or_else(|| latest?.rule_set()),
+        config.override_rule_set.as_deref(),
+    ]);
+    Ok((own, merged))
 }
 
 fn has_version(metadata: Option<&Metadata>) -> bool {

@@ -1,7 +1,8 @@
-//! The bodies of requests. Confluent's routes ignore unknown and null fields.
+//! The bodies of requests. Confluent's routes ignore unknown and null fields. A known field is never ignored: it is
+//! applied, stored or rejected.
 
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Map, Value};
 
 use super::{HttpRequest, REQUEST_BYTES_MAX};
@@ -9,6 +10,7 @@ use crate::content::{Metadata, Reference, coerce_integer, null_as_default};
 use crate::error::{ApiError, ApiResult, code};
 use crate::record::{ReservedId, decode_json};
 use crate::response::check_content_type;
+use crate::rule_set;
 use crate::settings::{Config, Mode};
 
 /// The body of a registration, a lookup or a compatibility test.
@@ -26,6 +28,9 @@ pub(crate) struct SchemaRequest {
     #[serde(deserialize_with = "coerce_integer")]
     pub(crate) version: Option<i32>,
     pub(crate) guid: Option<String>,
+    schema_tags_to_add: Option<Vec<IgnoredAny>>,
+    schema_tags_to_remove: Option<Vec<IgnoredAny>>,
+    propagate_schema_tags: Option<bool>,
 }
 
 /// The body of `POST /klamm/ids`.
@@ -49,6 +54,19 @@ pub(super) fn parse<T: DeserializeOwned>(http: &HttpRequest<'_>) -> ApiResult<T>
         .map_err(|reason| ApiError::new(code::BAD_REQUEST, format!("Malformed request body: {reason}")))
 }
 
+pub(super) fn parse_schema(http: &HttpRequest<'_>) -> ApiResult<Box<SchemaRequest>> {
+    let request: Box<SchemaRequest> = parse(http)?;
+    // Tags select the fields that a rule encrypts, so a schema must not be stored without those that were requested.
+    let mut edits = request.schema_tags_to_add.iter().chain(&request.schema_tags_to_remove);
+    if edits.any(|tags| !tags.is_empty()) || request.propagate_schema_tags == Some(true) {
+        return Err(ApiError::invalid_schema(
+            "schemaTagsToAdd, schemaTagsToRemove and propagateSchemaTags are not supported. Put the tags in the schema's \
+             text or in metadata.tags",
+        ));
+    }
+    Ok(request)
+}
+
 pub(super) fn parse_config(http: &HttpRequest<'_>) -> ApiResult<Box<Config>> {
     let mut config: Box<Config> = parse(http)?;
     if let Some(level) = config.other.get("compatibility").filter(|level| !level.is_null()) {
@@ -57,13 +75,42 @@ pub(super) fn parse_config(http: &HttpRequest<'_>) -> ApiResult<Box<Config>> {
         config.compatibility_level =
             Some(parse_name(level).ok_or_else(|| ApiError::new(code::INVALID_LEVEL, message))?);
     }
-    // A value of the wrong type would make the record unreadable for Confluent's registry.
-    config.other.retain(|name, value| match name.as_str() {
-        "validateFields" | "validateNewSchemas" | "validateRules" => value.is_boolean(),
-        "compatibilityPolicy" => matches!(value.as_str(), Some("STRICT" | "LENIENT")),
-        _ => false,
-    });
+    for rules in config.default_rule_set.iter_mut().chain(&mut config.override_rule_set) {
+        **rules = rule_set::canonicalize(rules)?;
+    }
+    for (name, value) in std::mem::take(&mut config.other) {
+        if let Some(value) = parse_setting(&name, &value)? {
+            config.other.insert(name, value);
+        }
+    }
     Ok(config)
+}
+
+/// Returns the value to store for a setting of [`Config::other`], or `None` if the setting is unknown or null. A value of the
+/// wrong type would make the record unreadable for Confluent's registry.
+fn parse_setting(name: &str, value: &Value) -> ApiResult<Option<Value>> {
+    let text = value.as_str();
+    let (parsed, expected) = match name {
+        _ if value.is_null() => return Ok(None),
+        "validateFields" | "validateNewSchemas" | "validateRules" => {
+            let flag = value.as_bool().or_else(|| text?.to_ascii_lowercase().parse().ok());
+            (flag.map(Value::Bool), "true or false")
+        }
+        "compatibilityPolicy" => {
+            let policy = text.map(str::to_ascii_uppercase);
+            let policy = policy.filter(|policy| ["STRICT", "LENIENT"].contains(&policy.as_str()));
+            (policy.map(Value::String), "STRICT or LENIENT")
+        }
+        "aliasForDeks" => (text.map(Value::from), "a string"),
+        _ => return Ok(None),
+    };
+    let invalid = || {
+        ApiError::new(
+            code::BAD_REQUEST,
+            format!("Malformed request body: {name} must be {expected}"),
+        )
+    };
+    parsed.map(Some).ok_or_else(invalid)
 }
 
 pub(super) fn parse_mode(http: &HttpRequest<'_>) -> ApiResult<Mode> {

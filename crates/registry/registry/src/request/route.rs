@@ -129,7 +129,7 @@ fn route(method: &str, path: &[&str], query: &Query, http: &HttpRequest<'_>) -> 
             let selector = version.first().copied().map(parse_selector).transpose()?;
             Operation::Subject(
                 query.qualify(subject).into(),
-                SubjectOperation::TestCompatibility(selector, body::parse(http)?),
+                SubjectOperation::TestCompatibility(selector, body::parse_schema(http)?),
             )
         }
         (_, ["subjects", subject, rest @ ..]) => {
@@ -148,11 +148,11 @@ fn route(method: &str, path: &[&str], query: &Query, http: &HttpRequest<'_>) -> 
 
 fn route_subject(method: &str, path: &[&str], http: &HttpRequest<'_>) -> ApiResult<Option<SubjectOperation>> {
     Ok(Some(match (method, path) {
-        ("POST", []) => SubjectOperation::LookUp(body::parse(http)?),
+        ("POST", []) => SubjectOperation::LookUp(body::parse_schema(http)?),
         ("DELETE", []) => SubjectOperation::Delete,
         ("GET", ["metadata"]) => SubjectOperation::FindByMetadata,
         ("GET", ["versions"]) => SubjectOperation::ListVersions,
-        ("POST", ["versions"]) => SubjectOperation::Register(body::parse(http)?),
+        ("POST", ["versions"]) => SubjectOperation::Register(body::parse_schema(http)?),
         ("GET", ["versions", version]) => SubjectOperation::GetVersion(parse_selector(version)?, View::Object),
         ("DELETE", ["versions", version]) => SubjectOperation::DeleteVersion(parse_selector(version)?),
         ("GET", ["versions", version, "schema"]) => SubjectOperation::GetVersion(parse_selector(version)?, View::Text),
