@@ -20,6 +20,7 @@ mod key_states;
 mod missed_markers;
 mod record;
 mod report;
+pub mod schema_ids;
 mod source_probe;
 #[cfg(test)]
 mod state_tests;

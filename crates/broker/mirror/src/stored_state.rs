@@ -10,6 +10,7 @@ use klamm_types::Uuid;
 
 use crate::definition::{Definition, MirrorId};
 use crate::entry::{Entry, Lease, Subject};
+use crate::schema_ids::failover_name;
 use crate::topic_entry::TopicEntry;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -208,7 +209,10 @@ impl StoredState {
             Some((_, Some(owner))) => deleted.contains(&owner) || !self.mirrors.contains_key(&owner),
             _ => false,
         });
-        StateChange::removal(removed)
+        StateChange {
+            added: Vec::from_iter(failover_name(self, mirror)),
+            ..StateChange::removal(removed)
+        }
     }
 
     /// Plans to delete the entries of local topics that no longer exist. An existing topic must keep its entry for as long

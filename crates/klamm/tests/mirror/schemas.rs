@@ -40,6 +40,47 @@ fn a_deleted_mirror_is_copied_again_and_stays_read_only_until_its_promotion() {
 }
 
 #[test]
+fn new_ids_avoid_those_that_a_lagging_copy_has_missed() {
+    let (source, source_api) = start(Site::start_source);
+    let (mut copy, copy_api) = start(Site::start_destination);
+    assert_eq!(source_api.register("a", "AVRO", &schema(1)), 1);
+    copy.create_mirror(&source, "main");
+    copy.mirror("status main --wait --timeout 120", 0);
+    copy.mirror("pause main --topics _schemas", 0);
+    assert_eq!(source_api.register("b", "AVRO", &schema(2)), 2);
+    assert_eq!(source_api.register(":.eu:b", "AVRO", &schema(2)), 1);
+    copy.mirror("failover main", 0);
+
+    let first = copy_api.register("c", "AVRO", &schema(3));
+    assert!(first > FLOOR, "{first}");
+    assert_eq!(copy_api.get("/schemas/ids/2").0, 404);
+    assert_eq!(copy_api.register("d", "AVRO", &schema(1)), 1);
+    // The IDs skip ahead only once, and in every context.
+    copy.mirror("delete main", 0);
+    copy.node.kill();
+    copy.node.start();
+    assert_eq!(copy_api.register("e", "AVRO", &schema(4)), first + 1);
+    assert_eq!(copy_api.register(":.eu:c", "AVRO", &schema(3)), first);
+}
+
+#[test]
+fn new_ids_avoid_those_of_a_source_whose_schemas_are_not_mirrored() {
+    let (source, source_api) = start(Site::start_source);
+    assert_eq!(source_api.register("a", "AVRO", &schema(1)), 1);
+    source.create_topics(&["orders"]);
+    for lines in [&[][..], &["failover main", "delete main"]] {
+        let (copy, copy_api) = start(Site::start_destination);
+        copy.create_mirror(&source, "main --topics orders");
+        for line in lines {
+            copy.mirror(line, 0);
+        }
+        let id = copy_api.register("b", "AVRO", &schema(2));
+        assert!(id > FLOOR, "{lines:?}: {id}");
+        assert_eq!(copy_api.get("/schemas/ids/1").0, 404);
+    }
+}
+
+#[test]
 fn records_are_unproven_until_the_schemas_are_mirrored_or_excluded() {
     let source = Site::start_source("");
     let copy = Site::start_destination("");
@@ -93,3 +134,5 @@ fn start(start_site: fn(&str) -> Site) -> (Site, RegistryApi) {
 fn schema(size: u32) -> String {
     json!({"type": "fixed", "name": "F", "size": size}).to_string()
 }
+
+const FLOOR: i32 = 1_000_000_000;

@@ -1,12 +1,16 @@
 //! A node's handle to the schema registry. It has no thread, connection or metric until it is first used.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::{fmt, io};
 
 use klamm_channels::BrokerChannels;
 use klamm_io::{Io, NetworkThreads, TaskKind};
+use klamm_metadata::ConfigResource;
+use klamm_mirror::schema_ids;
 use klamm_quorum::MetadataCache;
 use klamm_registry::{Access, Level, RegistryState, Request, Response};
+use klamm_replica::MirrorStateReader;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
@@ -42,6 +46,7 @@ struct Shared {
     parts: RegistryParts,
     service: OnceLock<Service>,
     start_lock: Mutex<()>,
+    mirrors: Mutex<MirrorStateReader>,
 }
 
 struct Service {
@@ -58,6 +63,7 @@ impl Registry {
             parts,
             service: OnceLock::new(),
             start_lock: Mutex::new(()),
+            mirrors: Mutex::default(),
         }))
     }
 
@@ -75,7 +81,10 @@ impl Registry {
 
     /// Executes a request on the current state. During an outage, only the reads of known schemas succeed.
     pub async fn execute(&self, request: Request, access: Arc<dyn Access + Send + Sync>) -> Response {
-        let request = request.with_default_level(self.0.parts.default_level);
+        let mut request = request.with_default_level(self.0.parts.default_level);
+        if request.may_write() {
+            request = request.with_mirrors(self.find_mirrors_with_unknown_ids());
+        }
         let call = Arc::new(Call { request, access });
         let result = match self.service() {
             Ok(service) => service
@@ -102,6 +111,17 @@ impl Registry {
     /// Returns a number that increases after every change of the state. A cache must read it before it reads the state.
     pub fn generation(&self) -> u64 {
         self.0.service.get().map_or(0, |service| service.store.generation())
+    }
+
+    fn find_mirrors_with_unknown_ids(&self) -> BTreeSet<u64> {
+        let published = self.0.parts.metadata.load();
+        let image = &published.image;
+        let mut reader = self.0.mirrors.lock();
+        reader.update(image);
+        let defaults = ConfigResource::default_broker();
+        let names = image.configs.for_resource(&defaults).map(|(name, _)| name);
+        let topic_id = image.topics.get_by_name(&self.0.parts.topic).map(|topic| topic.id);
+        schema_ids::find_mirrors_with_unknown_ids(reader.state(), names, topic_id)
     }
 
     fn service(&self) -> Result<&Service, StoreError> {

@@ -138,6 +138,7 @@ impl RegistryState {
                 .contains(context)
                 .then(|| encode_context(context)),
             Key::IdMarker(context, number) => Some(encode_json(&self.ids.marker(self.ids.find(context, *number)?)?)),
+            Key::IdFloor => self.id_floor.as_ref().map(encode_json),
             Key::DeleteSubject(_) | Key::ClearSubject(_) | Key::Association(_) | Key::Acknowledgement | Key::Noop => {
                 None
             }

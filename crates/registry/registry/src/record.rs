@@ -5,6 +5,7 @@
 //!
 //! ```text
 //! {"keytype":"NOOP","klamm":"id","context":".","id":7,"magic":0}   {"context":".","id":7,"guid":"…","schemaType":"AVRO"}
+//! {"keytype":"NOOP","klamm":"floor","magic":0}                     {"id":1004711000,"mirrors":[83711]}
 //! {"keytype":"NOOP","klamm":"acknowledgement","magic":0}           {}
 //! ```
 
@@ -36,6 +37,7 @@ pub(crate) enum Key {
     Association(String),
     /// A context and an ID that must never stand for another schema.
     IdMarker(String, i32),
+    IdFloor,
     /// The operator's acceptance of all earlier unreadable records.
     Acknowledgement,
     Noop,
@@ -118,6 +120,7 @@ impl Key {
                 .context
                 .zip(fields.id)
                 .map(|(context, id)| Self::IdMarker(context, id)),
+            ("NOOP", Some("floor")) => Some(Self::IdFloor),
             ("NOOP", Some("acknowledgement")) => Some(Self::Acknowledgement),
             ("NOOP", _) => Some(Self::Noop),
             _ => return Err("the keytype is unknown".to_owned()),
@@ -149,6 +152,7 @@ impl Key {
                 "NOOP",
                 format!(r#""klamm":"id",{}"id":{id},"#, field("context", context)),
             ),
+            Self::IdFloor => ("NOOP", field("klamm", "floor")),
             Self::Acknowledgement => ("NOOP", field("klamm", "acknowledgement")),
             Self::Noop => ("NOOP", String::new()),
         };

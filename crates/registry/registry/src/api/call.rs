@@ -1,6 +1,7 @@
 //! The inputs of one decision, and the checks that all handlers share.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 
 use super::permissions::{self, Permission};
 use crate::access::Access;
@@ -15,6 +16,7 @@ pub(super) struct Call<'a> {
     pub(super) access: &'a dyn Access,
     pub(super) query: &'a Query,
     pub(super) default_level: Level,
+    pub(super) mirrors: &'a BTreeSet<u64>,
     parsed_bytes: Cell<usize>,
 }
 
@@ -25,6 +27,7 @@ impl<'a> Call<'a> {
             access,
             query: &request.query,
             default_level: request.default_level,
+            mirrors: &request.mirrors,
             parsed_bytes: Cell::new(0),
         }
     }

@@ -8,10 +8,10 @@ use super::{Call, Reply, compatibility, permissions};
 use crate::batch::Batch;
 use crate::content::Content;
 use crate::error::{ApiError, ApiResult};
-use crate::record::{Key, SchemaValue, encode_context};
+use crate::record::{Key, SchemaValue, encode_context, encode_json};
 use crate::request::{SchemaRequest, View};
 use crate::source::resolve_reference;
-use crate::state::{Entry, RegistryState};
+use crate::state::{Entry, IdFloor, RegistryState};
 use crate::subject::{DEFAULT_CONTEXT, check_subject, context_of};
 
 struct NewVersion {
@@ -104,7 +104,7 @@ fn prepare_registration(call: &Call<'_>, candidate: &Candidate<'_>, batch: &mut 
         .rfind(|entry| entry.content == content && state.owns_id(entry));
     let id = match predecessor {
         Some(entry) => entry.id.number,
-        None => assign_id(state, context_of(subject), &content)?,
+        None => assign_id(call, context_of(subject), &content, batch)?,
     };
     if let Some(entry) = predecessor.filter(|entry| !entry.is_live() && state.referrers(*entry).next().is_none()) {
         batch.delete(&Key::Schema(subject.to_owned(), entry.number));
@@ -159,7 +159,8 @@ fn check_imported_id(state: &RegistryState, context: &str, number: i32, content:
 }
 
 /// Returns the ID that the content has in another subject of the context, or else a new one.
-fn assign_id(state: &RegistryState, context: &str, content: &Content) -> ApiResult<i32> {
+fn assign_id(call: &Call<'_>, context: &str, content: &Content, batch: &mut Batch<'_>) -> ApiResult<i32> {
+    let state = call.state;
     let has_content = |id| {
         state
             .owner(id)
@@ -178,7 +179,17 @@ fn assign_id(state: &RegistryState, context: &str, content: &Content) -> ApiResu
             "Context '{context}' has used the highest possible ID. Use another context"
         ))
     };
-    state.ids.highest(context).checked_add(1).ok_or_else(exhausted)
+    let raised = IdFloor::raise(state, call.mirrors);
+    if let Some(floor) = &raised {
+        batch.put(&Key::IdFloor, encode_json(floor));
+    }
+    let floor = raised.as_ref().or(state.id_floor.as_ref()).map_or(0, |floor| floor.id);
+    state
+        .ids
+        .highest(context)
+        .max(floor)
+        .checked_add(1)
+        .ok_or_else(exhausted)
 }
 
 /// Returns the number after all stored versions. It skips unreadable records, which a new version would overwrite.

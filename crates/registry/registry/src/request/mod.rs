@@ -4,6 +4,8 @@ mod body;
 mod query;
 mod route;
 
+use std::collections::BTreeSet;
+
 pub(crate) use self::body::{IdUpdate, SchemaRequest};
 pub(crate) use self::query::Query;
 pub(crate) use self::route::{Operation, Selector, SettingsOperation, SubjectOperation, View};
@@ -28,6 +30,7 @@ pub struct Request {
     pub(crate) query: Query,
     pub(crate) response_type: &'static str,
     pub(crate) default_level: Level,
+    pub(crate) mirrors: BTreeSet<u64>,
 }
 
 impl Request {
@@ -40,6 +43,7 @@ impl Request {
             query,
             response_type,
             default_level: Level::default(),
+            mirrors: BTreeSet::new(),
         })
     }
 
@@ -54,6 +58,11 @@ impl Request {
     /// Supplies the compatibility level of the subjects for which the state has none.
     pub fn with_default_level(self, default_level: Level) -> Self {
         Self { default_level, ..self }
+    }
+
+    /// Supplies the IDs of the mirrors whose sources may have assigned schema IDs that the state lacks.
+    pub fn with_mirrors(self, mirrors: BTreeSet<u64>) -> Self {
+        Self { mirrors, ..self }
     }
 
     /// Returns whether the decision can contain records.

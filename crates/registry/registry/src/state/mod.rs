@@ -1,5 +1,6 @@
 //! The registry's state and the queries on it. Schemas are stored as text, and parsed only by the requests that need it.
 
+mod id_floor;
 mod ids;
 mod key_encodings;
 mod replay;
@@ -14,6 +15,7 @@ use std::sync::Arc;
 use klamm_schema::{Guid, SchemaId};
 use serde_json::Value;
 
+pub(crate) use self::id_floor::IdFloor;
 pub(crate) use self::ids::Id;
 use self::ids::Ids;
 use self::key_encodings::KeyEncodings;
@@ -37,6 +39,7 @@ pub struct RegistryState {
     /// Pairs of a referenced version and the version that references it.
     references: BTreeSet<(VersionName, VersionName)>,
     pub(crate) ids: Ids,
+    pub(crate) id_floor: Option<IdFloor>,
     /// The IDs that have a version with a second schema.
     conflicts: BTreeSet<Id>,
     pub(crate) configs: BTreeMap<String, Config>,

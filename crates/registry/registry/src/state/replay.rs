@@ -145,6 +145,7 @@ impl RegistryState {
                 self.associations
                     .insert((resource.clone(), record.key_bytes.to_vec()), decode_json(value)?);
             }
+            Key::IdFloor => self.id_floor = Some(decode_json(value)?),
             Key::Acknowledgement => self.unreadable = UnreadableRecords::default(),
             _ => {}
         }
@@ -166,6 +167,10 @@ impl RegistryState {
                     self.ids.remove_marker(id);
                     self.update_conflict(id);
                 }
+                return;
+            }
+            Key::IdFloor => {
+                self.id_floor = None;
                 return;
             }
             Key::DeleteSubject(_) | Key::ClearSubject(_) | Key::Acknowledgement | Key::Noop => return,

@@ -103,6 +103,7 @@ fn put_missing_settings(
     for key in contexts
         .chain(configs)
         .chain(modes)
+        .chain([Key::IdFloor])
         .filter(|key| !deleted.contains(key))
     {
         if let (Some(value), None) = (lost.encode_current(&key), current.encode_current(&key)) {
