@@ -183,7 +183,7 @@ impl<'a> MirroredTopic<'a> {
             if !is_idle || self.may_fail && result.is_rejected() && self.is_promotion_unsafe(&result, &now).await? {
                 return Ok(false);
             }
-            // The request of a killed `pause` can take effect late.
+            // The request of a killed `pause` can take effect late, unless a later command has overtaken it.
             self.run("resume").await;
             result.check().context("the promotion would be safe").map(|()| true)
         })

@@ -13,6 +13,7 @@
 //!
 //! An absent value is `none`. The names use only characters that `kafka-configs.sh --delete-config` accepts. Later versions
 //! must keep `MIRROR` and a topic's `ID` in place, so that this version can attribute an entry that it cannot read.
+//! `controller/mirror_revisions.rs` reads the fields up to `REVISION`, and a definition's `JSON`.
 
 use std::str::FromStr;
 

@@ -69,7 +69,7 @@ impl History {
             has_holes: self.values.contains_key(&RecordKey::Holes(key)),
             may_lack_marker: self.values.contains_key(&RecordKey::MarkerHole(key)),
             acknowledged_offset: self.get(&RecordKey::AcknowledgedGaps(key))?,
-            cutover: self.get(&RecordKey::Cutover(key))?,
+            cutover: self.cutover_point(key)?,
             ..Default::default()
         };
         let ranges = [
@@ -114,6 +114,17 @@ impl History {
             let value = self.values.get(&key).cloned();
             Record { key, value }
         })
+    }
+
+    /// Returns the point of the last attempt to promote, even if the delayed record of a cancelled one has followed it.
+    fn cutover_point(&self, key: PartitionKey) -> Result<Option<CutoverPoint>, String> {
+        let point: Option<CutoverPoint> = self.get(&RecordKey::Cutover(key))?;
+        let Some(revision) = point.as_ref().and_then(|point| point.revision) else {
+            return Ok(point);
+        };
+        let attempts = RecordKey::PromotionAttempt(key, revision)..=RecordKey::PromotionAttempt(key, u32::MAX);
+        let last = self.values.range(attempts).next_back();
+        last.map_or(Ok(point), |(key, value)| parse(key, value).map(Some))
     }
 
     fn get<T: DeserializeOwned>(&self, key: &RecordKey) -> Result<Option<T>, String> {

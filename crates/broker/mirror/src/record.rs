@@ -1,6 +1,6 @@
 //! The records of the compacted topic `__klamm_mirror`. Keys and values are JSON, and unknown fields are ignored.
 //!
-//! Each source epoch, gap and failure has its own key, so a delayed write of a former leader cannot replace a later one.
+//! Each source epoch, gap, failure and attempt to promote has its own key, so a delayed write cannot replace a later one.
 //! Times are milliseconds since the Unix epoch.
 
 use bytes::Bytes;
@@ -34,6 +34,8 @@ pub enum RecordKey {
     /// One of the holes may have been the marker of a copied transaction.
     MarkerHole(PartitionKey),
     Cutover(PartitionKey),
+    /// The [`CutoverPoint`] of the promotion that stopped the copying in this revision of the topic's entry.
+    PromotionAttempt(PartitionKey, u32),
     /// An object that the metadata sync has written to this cluster.
     Synced(MirrorId, SyncedKind, String),
 }
@@ -119,6 +121,9 @@ pub struct CutoverPoint {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_uncompared: bool,
     pub at_ms: i64,
+    /// The revision of the promotion's [`RecordKey::PromotionAttempt`], or `None` after a promotion by release 0.5.0 or earlier.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revision: Option<u32>,
 }
 
 impl Record {
@@ -152,6 +157,10 @@ impl Record {
 
     pub fn cutover(partition: PartitionKey, point: &CutoverPoint) -> Self {
         Self::new(RecordKey::Cutover(partition), point)
+    }
+
+    pub fn promotion_attempt(partition: PartitionKey, revision: u32, point: &CutoverPoint) -> Self {
+        Self::new(RecordKey::PromotionAttempt(partition, revision), point)
     }
 
     /// Creates the record of a synced object. The keys of any map in `value` must be strings or integers.
@@ -190,6 +199,7 @@ impl RecordKey {
             | Self::AcknowledgedGaps(key)
             | Self::Holes(key)
             | Self::MarkerHole(key)
+            | Self::PromotionAttempt(key, _)
             | Self::Cutover(key) => key.mirror,
             Self::Synced(mirror, ..) => *mirror,
         }
@@ -204,6 +214,7 @@ impl RecordKey {
             | Self::AcknowledgedGaps(key)
             | Self::Holes(key)
             | Self::MarkerHole(key)
+            | Self::PromotionAttempt(key, _)
             | Self::Cutover(key) => Some(*key),
             Self::Synced(..) => None,
         }

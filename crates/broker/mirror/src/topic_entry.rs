@@ -2,7 +2,7 @@
 //!
 //! Kafka has no conditional write, so a transition adds an entry and the entry with the highest precedence applies. A
 //! delayed or concurrent write therefore cannot undo a failover or a completed promotion.
-//! Only a new generation mirrors a stopped topic again.
+//! Only a new generation mirrors a stopped topic again. Klamm nodes also reject a transition that another one has overtaken.
 
 use klamm_types::{TopicName, Uuid};
 use serde::{Deserialize, Serialize};

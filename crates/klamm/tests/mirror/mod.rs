@@ -4,6 +4,7 @@ mod access;
 mod checklist;
 mod copying;
 mod cutover;
+mod delayed_requests;
 mod lost_state;
 mod promotion;
 mod proxy;

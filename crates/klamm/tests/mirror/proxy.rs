@@ -1,4 +1,4 @@
-//! A proxy on the loopback interface that makes a Klamm source imitate another vendor's broker.
+//! A proxy on the loopback interface that makes a Klamm source imitate another vendor's broker, or delays a request.
 
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -11,20 +11,34 @@ pub(super) struct Proxy {
     is_stopped: Arc<AtomicBool>,
 }
 
+type Forward<'a> = dyn FnMut() -> io::Result<Vec<u8>> + 'a;
+
 impl Proxy {
     /// Forwards requests to `target_port`. `rewrite` receives each response with the API key of its request.
     pub(super) fn start(target_port: u16, rewrite: impl Fn(i16, &mut Vec<u8>) + Send + Sync + 'static) -> Self {
+        Self::intercept(target_port, move |request, forward| {
+            let mut response = forward()?;
+            rewrite(i16::from_be_bytes([request[0], request[1]]), &mut response);
+            Ok(response)
+        })
+    }
+
+    /// Passes each request to `handle`, with a function that forwards it to `target_port` and returns the response.
+    pub(super) fn intercept(
+        target_port: u16,
+        handle: impl Fn(&[u8], &mut Forward<'_>) -> io::Result<Vec<u8>> + Send + Sync + 'static,
+    ) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let proxy = Self {
             port: listener.local_addr().unwrap().port(),
             is_stopped: Arc::default(),
         };
         let is_stopped = proxy.is_stopped.clone();
-        let rewrite = Arc::new(rewrite);
+        let handle = Arc::new(handle);
         thread::spawn(move || {
             for client in listener.incoming().take_while(|_| !is_stopped.load(Ordering::Relaxed)) {
-                let rewrite = rewrite.clone();
-                thread::spawn(move || forward(client?, target_port, &*rewrite));
+                let handle = handle.clone();
+                thread::spawn(move || serve(client?, target_port, &*handle));
             }
         });
         proxy
@@ -38,13 +52,18 @@ impl Drop for Proxy {
     }
 }
 
-fn forward(mut client: TcpStream, port: u16, rewrite: &dyn Fn(i16, &mut Vec<u8>)) -> io::Result<()> {
+fn serve(
+    mut client: TcpStream,
+    port: u16,
+    handle: &impl Fn(&[u8], &mut Forward<'_>) -> io::Result<Vec<u8>>,
+) -> io::Result<()> {
     let mut server = TcpStream::connect(("127.0.0.1", port))?;
     loop {
         let request = read_frame(&mut client)?;
-        write_frame(&mut server, &request)?;
-        let mut response = read_frame(&mut server)?;
-        rewrite(i16::from_be_bytes([request[0], request[1]]), &mut response);
+        let response = handle(&request, &mut || {
+            write_frame(&mut server, &request)?;
+            read_frame(&mut server)
+        })?;
         write_frame(&mut client, &response)?;
     }
 }

@@ -198,7 +198,9 @@ fn an_unfinished_promotion_is_cancelled_without_changing_the_copy() {
             .iter()
             .find(|config| config.name.ends_with(".orders"))
             .unwrap();
-        let key = entry.name.replace(".mirroring.", ".promoting.");
+        let (prefix, rest) = entry.name.split_once(".mirroring.").unwrap();
+        let (revision, suffix) = rest.split_once('.').unwrap();
+        let key = format!("{prefix}.promoting.{}.{suffix}", revision.parse::<u32>().unwrap() + 1);
         destination
             .node
             .run_tool(&format!("configs --alter --broker-defaults --add-config {key}=true"));

@@ -21,6 +21,7 @@ use klamm_types::{ErrorCode, NodeId, validate_topic_name};
 
 use crate::controller::Decision;
 use crate::error::code_and_message;
+use crate::mirror_revisions::check_mirror_revisions;
 use crate::{ApiError, ConfigSchema, Controller, ControllerResponse, RECORDS_PER_REQUEST_MAX, RequestContext};
 
 /// The operation to apply to one configuration value.
@@ -193,6 +194,7 @@ impl Controller {
             records.push(config_record(resource, name, value));
         }
         validator.check_resource(&requested, &existing)?;
+        check_mirror_revisions(&existing, &requested)?;
         // CreateTopics checks a new topic against the policy itself, so that one error lists all violations.
         if resource.kind == ResourceType::Topic && !is_new {
             let policy = &self.config.topic_policy;

@@ -34,6 +34,7 @@ mod event;
 mod leadership;
 mod log_reports;
 mod lost_replica_candidates;
+mod mirror_revisions;
 mod mutation_quotas;
 mod partition_change;
 mod placement;
@@ -54,6 +55,7 @@ pub use delegation_tokens::DELEGATION_TOKENS_MAX;
 pub use error::ApiError;
 pub use event::ControllerEvent;
 pub use klamm_healing::{Remedy, Symptom};
+pub use mirror_revisions::check_mirror_revisions;
 pub use placement::{UsableBroker, place};
 pub use random::Random;
 pub use request::{

@@ -154,7 +154,7 @@ impl Operator {
 
     /// Resumes the copying of the topics whose promotion has not finished.
     pub async fn cancel_promotion(&self, selection: &Selection) -> Result<Outcome> {
-        Box::pin(promotion::cancel(&self.0, selection)).await
+        Box::pin(promotion::cancel(&self.0, selection, true)).await
     }
 
     pub async fn failover(&self, request: &CutoverRequest) -> Result<Outcome> {

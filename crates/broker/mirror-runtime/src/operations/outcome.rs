@@ -6,6 +6,8 @@ use klamm_mirror::sync::{SyncFinding, SyncFindingKind, SyncOutcome};
 use klamm_types::ErrorCode;
 use thiserror::Error;
 
+use crate::store::is_overtaken;
+
 /// The result of an operation, which has succeeded if there are no problems.
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
@@ -69,7 +71,9 @@ impl OperationError {
     pub fn is_transient(&self) -> bool {
         match self {
             Self::Destination(error) | Self::Source(error) => {
-                error.is_retriable() || matches!(error, ClientError::Timeout(_) | ClientError::NoListener(_))
+                error.is_retriable()
+                    || is_overtaken(error)
+                    || matches!(error, ClientError::Timeout(_) | ClientError::NoListener(_))
             }
             Self::Rejected(_) => false,
         }

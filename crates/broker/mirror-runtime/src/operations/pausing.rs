@@ -1,4 +1,7 @@
 //! Pauses and resumes topics. Pausing the whole mirror also pauses the metadata sync.
+//!
+//! Both commands store a new revision even if the state is already the requested one. That overtakes the delayed request of an
+//! interrupted command, and retries the failed partitions.
 
 use klamm_mirror::status::{Finding, FindingKind, TopicStatus, is_reversing};
 use klamm_mirror::{Definition, TopicState};
@@ -15,14 +18,14 @@ pub(super) async fn set_paused(destination: &Destination, selection: &Selection,
         ));
     }
     let mut outcome = Outcome::default();
-    if selection.is_whole_mirror() && mirror.definition.is_paused != is_paused {
+    if selection.is_whole_mirror() {
         let entry = mirror.with_definition(Definition {
             is_paused,
             ..mirror.definition.clone()
         });
         destination.write(&observation.state, &[entry]).await?;
         observation = destination.observe(selection).await?;
-    } else if !selection.is_whole_mirror() && !is_paused {
+    } else if !is_paused {
         outcome.topics = copy_again(destination, &observation).await?;
         if mirror.definition.is_paused {
             let message = "new topics and group offsets are not synced until you run resume without --topics";
@@ -36,7 +39,7 @@ pub(super) async fn set_paused(destination: &Destination, selection: &Selection,
     } else {
         TopicState::Mirroring
     };
-    let changed: Vec<&TopicStatus> = topics.iter().filter(|topic| needs_change(topic, is_paused)).collect();
+    let changed: Vec<&TopicStatus> = topics.iter().filter(|topic| can_change(topic)).collect();
     let state = destination.set_state(&observation.state, &changed, target).await?;
     destination.wait_for_brokers().await;
     (_, outcome.problems) = Box::pin(destination.wait_for(selection, check_paused)).await?;
@@ -75,13 +78,8 @@ pub(super) async fn set_paused(destination: &Destination, selection: &Selection,
     Ok(outcome)
 }
 
-fn needs_change(topic: &TopicStatus, is_paused: bool) -> bool {
-    match topic.entry.state {
-        // A new revision retries the failed partitions, whose lag is unknown.
-        TopicState::Mirroring => is_paused || topic.lag().records.is_none(),
-        TopicState::Paused => !is_paused && !is_reversing(&topic.entry),
-        TopicState::Stopping(_) | TopicState::Stopped(_) => false,
-    }
+fn can_change(topic: &TopicStatus) -> bool {
+    topic.entry.state.is_active() && !is_reversing(&topic.entry)
 }
 
 /// Removes the entries of deleted copies, so that the metadata sync creates the topics again. Returns their names.

@@ -12,9 +12,9 @@ use std::time::Duration;
 use futures_util::future::join;
 use klamm_client::Client;
 use klamm_io::time;
-use klamm_mirror::status::{Check, Checklist, Finding, FindingKind, TopicStatus};
+use klamm_mirror::status::{Check, Checklist, Finding, FindingKind, TopicStatus, is_reversing};
 use klamm_mirror::sync::{SyncFinding, SyncFindingKind, SyncOutcome};
-use klamm_mirror::{Cutover, CutoverPoint, Entry, Record, TopicState};
+use klamm_mirror::{Cutover, CutoverPoint, Entry, Record, TopicEntry, TopicState};
 use klamm_types::TopicPartition;
 
 use super::destination::{Destination, Observation, names_of};
@@ -35,6 +35,8 @@ struct Promotion<'a> {
     synced: SyncOutcome,
     /// The differences that the comparison of records has not ruled out.
     record_differences: Vec<Finding>,
+    /// Whether the request that stops the copying was sent, and is not known to have been applied.
+    is_stop_in_flight: bool,
 }
 
 pub(super) async fn promote(
@@ -51,6 +53,7 @@ pub(super) async fn promote(
         progress,
         synced: SyncOutcome::default(),
         record_differences: Vec::new(),
+        is_stop_in_flight: false,
     };
     let checked = Box::pin(promotion.check()).await;
     let (proof, starts) = match checked {
@@ -85,31 +88,46 @@ pub(super) async fn promote(
 }
 
 /// Resumes the selected topics whose promotion is unfinished. It needs no source.
-pub(super) async fn cancel(destination: &Destination, selection: &Selection) -> Result<Outcome> {
+///
+/// If the request that starts a promotion `may_be_in_flight`, the topics that still copy get a new revision, which overtakes it.
+pub(super) async fn cancel(
+    destination: &Destination,
+    selection: &Selection,
+    may_be_in_flight: bool,
+) -> Result<Outcome> {
     let Observation { mut state, status, .. } = destination.observe(selection).await?;
     selection.require_match(status.topics.len())?;
+    let renew = |entry: &TopicEntry| {
+        let is_renewed = may_be_in_flight && entry.state.is_active() && !is_reversing(entry);
+        entry.with_state(entry.state).filter(|_| is_renewed)
+    };
     let entries: Vec<Entry> = status
         .topics
         .iter()
-        .filter_map(|topic| topic.entry.cancel_promotion())
+        .filter_map(|topic| topic.entry.cancel_promotion().or_else(|| renew(&topic.entry)))
         .map(Entry::Topic)
         .collect();
     if !entries.is_empty() {
         state = destination.write(&state, &entries).await?;
         destination.wait_for_brokers().await;
     }
+    let had_promotion = status.topics.iter().any(|topic| topic.entry.state.is_promoting());
     let mut outcome = Outcome::default();
     for topic in &status.topics {
         let was_promoting = topic.entry.state.is_promoting();
         let entry = state.topic(topic.entry.topic_id).entry().unwrap_or(&topic.entry);
-        if !entry.state.is_active() {
+        let finding = |kind, message: &str| Finding::new(kind, message).for_topic(&entry.name);
+        if entry.state.is_promoting() {
+            let message = "another command changed the topic concurrently; repeat this one";
+            outcome.problems.push(finding(FindingKind::Unknown, message));
+        } else if !entry.state.is_active() {
             let message = format!("the topic is {}, which cannot be cancelled", entry.state.name());
-            let findings = if was_promoting || entries.is_empty() {
+            let findings = if entry.state != topic.entry.state || !had_promotion {
                 &mut outcome.problems
             } else {
                 &mut outcome.notes
             };
-            findings.push(Finding::new(FindingKind::State, message).for_topic(&entry.name));
+            findings.push(finding(FindingKind::State, &message));
         } else if was_promoting {
             outcome.topics.push(entry.name.to_string());
         }
@@ -199,6 +217,7 @@ impl Promotion<'_> {
     async fn stop(&mut self, before: Proof) -> Result<Proof> {
         let refreshed = Box::pin(self.refresh_other_offsets(&before)).await;
         let topics: Vec<&TopicStatus> = before.observation.status.read_only_topics().collect();
+        self.is_stop_in_flight = true;
         self.destination
             .set_state(
                 &before.observation.state,
@@ -206,6 +225,7 @@ impl Promotion<'_> {
                 TopicState::Stopping(Cutover::Promotion),
             )
             .await?;
+        self.is_stop_in_flight = false;
         let (observation, unstopped) = self
             .destination
             .wait_for(&self.request.selection, cutover::check_stopped)
@@ -263,7 +283,12 @@ impl Promotion<'_> {
     /// Cancels a promotion that has failed, so that no topic stays without new records. Otherwise, `status` reports the topic.
     async fn reject(&self, mut outcome: Outcome) -> Outcome {
         if !self.request.is_dry_run
-            && let Ok(cancelled) = Box::pin(cancel(self.destination, &self.request.selection)).await
+            && let Ok(cancelled) = Box::pin(cancel(
+                self.destination,
+                &self.request.selection,
+                self.is_stop_in_flight,
+            ))
+            .await
         {
             let note = Finding::new(
                 FindingKind::State,
@@ -396,8 +421,11 @@ fn build_cutover_records(proof: &Proof, starts: &LogStarts, checklist: &Checklis
                 source_end_offset: Some(report.high_watermark),
                 is_uncompared: !unproven.is_empty(),
                 at_ms,
+                revision: Some(topic.entry.revision),
             };
-            records.push(Record::cutover(topic.entry.partition_key(report.partition), &point));
+            let key = topic.entry.partition_key(report.partition);
+            records.push(Record::promotion_attempt(key, topic.entry.revision, &point));
+            records.push(Record::cutover(key, &point));
         }
     }
     records

@@ -159,6 +159,11 @@ pub fn lease_holder(image: &MetadataImage, state: &StoredState) -> Option<NodeId
     (registration.is_active() && registration.epoch == lease.broker_epoch).then_some(lease.broker)
 }
 
+/// Returns whether a write was rejected because the state has changed since it was read.
+pub(crate) fn is_overtaken(error: &ClientError) -> bool {
+    error.code() == Some(ErrorCode::INVALID_UPDATE_VERSION)
+}
+
 fn error(code: ErrorCode, message: String) -> ClientError {
     let message = Some(message);
     ClientError::Code { code, message }

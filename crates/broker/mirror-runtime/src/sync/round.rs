@@ -14,7 +14,7 @@ use klamm_protocol::messages::MetadataResponse;
 use klamm_types::{ErrorCode, Uuid};
 
 use super::lease::LeaseView;
-use crate::store::{HistoryReader, Store};
+use crate::store::{HistoryReader, Store, is_overtaken};
 
 pub(super) struct Round<'a> {
     pub(super) store: &'a Store,
@@ -228,7 +228,7 @@ pub(super) fn source_error(action: impl Display, permission: &str, error: &Clien
 pub(super) fn local_error(action: impl Display, error: &ClientError) -> SyncFinding {
     let kind = if is_denied(error) {
         SyncFindingKind::Permission
-    } else if error.is_retriable() || matches!(error, ClientError::Timeout(_)) {
+    } else if error.is_retriable() || is_overtaken(error) || matches!(error, ClientError::Timeout(_)) {
         SyncFindingKind::Broker
     } else {
         SyncFindingKind::Setting

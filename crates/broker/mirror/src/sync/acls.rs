@@ -80,7 +80,8 @@ impl AclScope<'_> {
                 // A missing ACL is not deleted either, because a promotion records a grant before it restores it.
                 plan.withheld.extend(local.get(acl).cloned());
             } else if is_allow(acl) {
-                plan.deleted_allows.push(acl.clone());
+                // A missing grant keeps its record, because the request that creates it may be delayed.
+                plan.deleted_allows.extend(local.get(acl).cloned());
             } else {
                 plan.deleted_denies.push(acl.clone());
             }
@@ -196,7 +197,7 @@ mod tests {
             ("+* -other", "+*", "+*", false, "-other", ""),
             ("", "+orders +own -or~", "+orders -or~", false, "", "+orders -or~"),
             ("", "+orders +promoted +*", "+orders +promoted +*", true, "", "+orders"),
-            ("", "", "+orders +promoted", true, "", "+orders"),
+            ("", "", "+orders -orders +promoted", true, "", "-orders"),
         ] {
             let mut history = History::default();
             acls(created)

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_config::{BrokerConfigs, ConfigType, DefaultValue, Overrides, Scope};
+use klamm_controller::check_mirror_revisions;
 use klamm_metadata::{ConfigResource, ResourceType};
 use klamm_protocol::messages::incremental_alter_configs_request::AlterableConfig;
 use klamm_protocol::messages::{
@@ -319,6 +320,7 @@ fn check_broker(broker: &Broker, name: &str, stored: &Overrides, updated: &Overr
             )));
         }
     }
+    check_mirror_revisions(stored, updated).map_err(|error| failure(error.code.0, error.message))?;
     let layers = broker.configs.layers();
     let mut settings = updated.clone();
     settings.retain(|key, _| !key.starts_with(klamm_config::keys::MIRROR_STATE_PREFIX));
