@@ -194,7 +194,7 @@ fn metrics_are_served_in_the_prometheus_format() {
         "console-consumer --topic t --partition 0 --offset earliest --max-messages 5",
     );
 
-    let (status, body) = http(metrics, "GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n");
+    let (status, body) = http(metrics, "GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n");
     assert_eq!(status, "HTTP/1.1 200 OK");
     for expected in EXPECTED_METRICS {
         assert!(body.contains(expected), "{body}\nexpected: {expected}");
@@ -213,7 +213,7 @@ fn metrics_are_served_in_the_prometheus_format() {
     series.dedup();
     assert_eq!(series.len(), count, "duplicate series:\n{body}");
     assert_eq!(http(metrics, "GET / HTTP/1.0\r\n\r\n").0, "HTTP/1.0 404 Not Found");
-    let post = "POST /metrics HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\n\r\n";
+    let post = "POST /metrics HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\n\r\n";
     assert_eq!(http(metrics, post).0, "HTTP/1.1 405 Method Not Allowed");
     node.stop();
 }
@@ -261,7 +261,7 @@ fn lag_is_reported_in_records_and_seconds() {
     assert_eq!((stopped.0.as_str(), stopped.1), ("stopped t 0", 3));
     assert!(stopped.2 >= 1.5, "{lags:?}");
 
-    let (_, body) = http(metrics, "GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n");
+    let (_, body) = http(metrics, "GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n");
     for expected in [
         "\nkafka_consumergroup_lag{consumergroup=\"stopped\",topic=\"t\",partition=\"0\"} 3\n",
         "\nkafka_consumergroup_lag{consumergroup=\"done\",topic=\"t\",partition=\"0\"} 0\n",

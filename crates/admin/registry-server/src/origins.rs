@@ -5,8 +5,8 @@
 use hyper::Method;
 use hyper::header::{
     ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,
-    ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_REQUEST_HEADERS, ACCESS_CONTROL_REQUEST_METHOD, HeaderMap, HeaderValue,
-    ORIGIN, VARY,
+    ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_REQUEST_HEADERS, ACCESS_CONTROL_REQUEST_METHOD, HOST, HeaderMap,
+    HeaderValue, ORIGIN, VARY,
 };
 use hyper::http::request::Parts;
 use klamm_http::{has_remote_host, is_cross_site};
@@ -30,6 +30,19 @@ impl AllowedOrigins {
         let may_be_rebound = || !is_authenticated && headers.contains_key(ORIGIN) && has_remote_host(headers);
         if !head.method.is_safe() && self.find_listed(head).is_none() && (is_cross_site(headers) || may_be_rebound()) {
             let message = "The request comes from a web page of another site. To allow it, add its origin to \
+                           klamm.schema.registry.access.control.allow.origin";
+            return Err(ApiError::new(code::FORBIDDEN, message));
+        }
+        Ok(())
+    }
+
+    /// Rejects a host name that is neither local nor that of a listed origin. After DNS rebinding, a page's GET request has no `Origin`.
+    pub(crate) fn check_host(&self, head: &Parts) -> Result<(), ApiError> {
+        let host = head.headers.get(HOST).map_or(&[][..], HeaderValue::as_bytes);
+        let mut listed = self.0.iter().filter_map(|origin| origin.split_once("://"));
+        if has_remote_host(&head.headers) && !listed.any(|(_, listed)| listed.as_bytes().eq_ignore_ascii_case(host)) {
+            let message = "Without authentication, a schema registry on the loopback interface accepts only localhost and 127.0.0.1 as \
+                           host names. To use another name, add the registry's URL to \
                            klamm.schema.registry.access.control.allow.origin";
             return Err(ApiError::new(code::FORBIDDEN, message));
         }

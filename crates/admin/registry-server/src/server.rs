@@ -59,9 +59,10 @@ impl RegistryServer {
         for listener in listeners {
             let server = server.clone();
             tracing::info!("The schema registry is at {}", listener.url());
+            let relies_on_loopback = listener.relies_on_loopback();
             // The future is boxed, so that an idle connection does not hold its memory.
             listener.open(threads.clone(), move |request, peer| {
-                Box::pin(server.clone().respond(request, peer))
+                Box::pin(server.clone().respond(request, peer, relies_on_loopback))
             });
         }
     }
@@ -70,11 +71,12 @@ impl RegistryServer {
         self: Arc<Self>,
         request: http::Request<Incoming>,
         peer: SocketAddr,
+        relies_on_loopback: bool,
     ) -> http::Response<BufferedBody> {
         let clock = &self.parts.io.clock;
         let started_at = clock.monotonic();
         let (head, mut body) = request.into_parts();
-        let (operation, response) = match self.handle(&head, &mut body, peer).await {
+        let (operation, response) = match self.handle(&head, &mut body, peer, relies_on_loopback).await {
             Ok(handled) => handled,
             Err(rejection) => {
                 body::discard(body).await;
@@ -104,6 +106,7 @@ impl RegistryServer {
         head: &Parts,
         body: &mut Incoming,
         peer: SocketAddr,
+        relies_on_loopback: bool,
     ) -> Result<(&'static str, Response), Response> {
         if self.origins.accepts_preflight(head) {
             let response = Response {
@@ -115,6 +118,9 @@ impl RegistryServer {
         }
         let credentials = head.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes);
         let identity = self.authenticator.authenticate(credentials, peer).await?;
+        if relies_on_loopback && identity.is_none() {
+            self.origins.check_host(head)?;
+        }
         self.origins.check(head, identity.is_some())?;
         let user = identity.as_ref().map_or("ANONYMOUS", |identity| identity.user.as_str());
         // The body's reservation also covers the parsed request, until that is executed.

@@ -166,10 +166,7 @@ async fn serve_metrics(
     for (key, address, monitoring) in listeners {
         let bound = HttpListener::bind(io, address, None).await;
         let listener = bound.map_err(|error| StartError::BindHttp { key, error })?;
-        listener.open(thread.clone(), move |request, _| {
-            let monitoring = monitoring.clone();
-            async move { monitoring.respond(request.method(), request.uri().path()).await }
-        });
+        monitoring.open(listener, thread.clone());
     }
     Ok(Some(thread))
 }

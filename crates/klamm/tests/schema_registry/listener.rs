@@ -10,7 +10,7 @@ use klamm_testkit::{PipedNode, RegistryApi, RegistryResponse, failure_output, ou
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use serde_json::json;
 
-use super::registry_node::RegistryNode;
+use super::registry_node::{RegistryNode, api_at};
 use crate::assertions::AssertText;
 use crate::process::{klamm, reserve_port_pair, tool_command, words};
 use crate::threads::await_threads;
@@ -120,6 +120,25 @@ fn listed_origins_may_write_and_the_wildcard_only_reads() {
 }
 
 #[test]
+fn loopback_listeners_reject_the_host_name_of_a_web_page() {
+    let node = RegistryNode::start("klamm.schema.registry.access.control.allow.origin=http://proxy.example:8000");
+    let metrics = api_at(node.port + 1);
+    for (host, registry_status, metrics_status) in [
+        ("page.example:8081", 403, 403),
+        ("localhost.page.example", 403, 403),
+        ("localhost:8081", 200, 200),
+        ("[::1]:8081", 200, 200),
+        ("host.docker.internal:8081", 200, 200),
+        ("proxy.example:8000", 200, 403),
+    ] {
+        let status = |api: &RegistryApi, path| api.with_header("Host", host).send("GET", path, "").status;
+        assert_eq!(status(&node.api, "/subjects"), registry_status, "{host}");
+        assert_eq!(status(&metrics, "/metrics"), metrics_status, "{host}");
+        assert_eq!(status(&metrics, "/health/live"), 200, "{host}");
+    }
+}
+
+#[test]
 fn dev_serves_the_registry_to_clients_but_not_to_web_pages() {
     let dir = tempfile::tempdir().unwrap();
     let server = format!("127.0.0.1:{}", reserve_port_pair());
@@ -140,12 +159,7 @@ fn dev_serves_the_registry_to_clients_but_not_to_web_pages() {
     }
     assert_eq!(api.get("/subjects"), (200, json!([])));
     assert_eq!(output(&mut tool_command(&server, "topics --list")).trim(), "");
-    assert_eq!(
-        by_name
-            .with_password("any", "ignored")
-            .register("s", "AVRO", r#""int""#),
-        1
-    );
+    assert_eq!(api.with_password("any", "ignored").register("s", "AVRO", r#""int""#), 1);
     let _idle = api.connect();
     node.stop_cleanly();
 }

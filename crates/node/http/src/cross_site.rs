@@ -19,7 +19,8 @@ pub fn is_cross_site(headers: &HeaderMap) -> bool {
 /// Returns whether the `Host` header has a name other than a loopback name. The owner of such a name can point it at this
 /// node, and a browser then treats the node as part of that site (DNS rebinding).
 pub fn has_remote_host(headers: &HeaderMap) -> bool {
-    header(headers, "host").is_some_and(|host| !is_loopback(without_port(host)))
+    let name = header(headers, "host").map(without_port);
+    name.is_some_and(|name| !is_loopback(name) && !CONTAINER_HOST_NAMES.contains(&name))
 }
 
 fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
@@ -32,3 +33,6 @@ fn without_port(host: &str) -> &str {
         None => host.split(':').next().unwrap_or_default(),
     }
 }
+
+/// The names by which Docker Desktop and Podman let a container reach its host's loopback interface. No site can register them.
+const CONTAINER_HOST_NAMES: [&str; 2] = ["host.docker.internal", "host.containers.internal"];

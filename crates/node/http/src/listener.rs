@@ -74,6 +74,12 @@ impl HttpListener {
         self.tls.is_some()
     }
 
+    /// Returns whether only the loopback interface protects the listener. A web page can then reach it through DNS rebinding, unless
+    /// the handler checks [`has_remote_host`](crate::has_remote_host). With TLS, the certificate does not match the page's name.
+    pub fn relies_on_loopback(&self) -> bool {
+        !self.has_tls() && self.address.ip().to_canonical().is_loopback()
+    }
+
     /// Returns the listener's URL, with the assigned port if 0 was configured.
     pub fn url(&self) -> String {
         format!("{}://{}", if self.has_tls() { "https" } else { "http" }, self.address)

@@ -8,11 +8,12 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use http_body_util::Full;
+use hyper::body::Incoming;
 use hyper::header::{ALLOW, CONTENT_TYPE, HeaderValue};
-use hyper::{Method, Response, StatusCode};
+use hyper::{Method, Request, Response, StatusCode};
 use klamm_config::strimzi::MetricsReporterConfig;
 use klamm_config::{NodeConfig, keys};
-use klamm_io::Io;
+use klamm_io::{Io, NetworkThreads};
 use klamm_lifecycle::{BrokerLifecycle, BrokerState, FencingCheck};
 use klamm_quorum::{MetadataCache, QuorumHandle};
 use klamm_types::NodeId;
@@ -20,7 +21,7 @@ use parking_lot::Mutex;
 
 use crate::group_lags::{DiskHangCheck, GroupLags};
 use crate::metadata_progress::MetadataProgress;
-use crate::{prometheus, strimzi_reporter};
+use crate::{HttpListener, has_remote_host, prometheus, strimzi_reporter};
 
 /// Handles monitoring requests. Clones share the state.
 #[derive(Clone)]
@@ -78,6 +79,21 @@ impl Monitoring {
         let _ = self.started.set(readiness);
     }
 
+    /// Starts serving on `listener`. The health checks reveal no names, so they accept every host name.
+    pub fn open(self, listener: HttpListener, threads: Arc<NetworkThreads>) {
+        let relies_on_loopback = listener.relies_on_loopback();
+        listener.open(threads, move |request: Request<Incoming>, _| {
+            let monitoring = self.clone();
+            async move {
+                let path = request.uri().path();
+                if relies_on_loopback && path == "/metrics" && has_remote_host(request.headers()) {
+                    return text_response(StatusCode::FORBIDDEN, REMOTE_HOST.to_owned());
+                }
+                monitoring.respond(request.method(), path).await
+            }
+        });
+    }
+
     pub async fn respond(&self, method: &Method, path: &str) -> Response<Full<Bytes>> {
         let is_read = matches!(*method, Method::GET | Method::HEAD);
         let (status, text) = match path {
@@ -99,14 +115,7 @@ impl Monitoring {
                 "not found: use /metrics, /health/live or /health/ready\n".to_owned(),
             ),
         };
-        let mut response = Response::new(Full::new(Bytes::from(text)));
-        *response.status_mut() = status;
-        let headers = response.headers_mut();
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static(prometheus::CONTENT_TYPE));
-        if status == StatusCode::METHOD_NOT_ALLOWED {
-            headers.insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
-        }
-        response
+        text_response(status, text)
     }
 
     async fn unready_reason(&self) -> Option<&'static str> {
@@ -191,4 +200,16 @@ impl Readiness {
     }
 }
 
+fn text_response(status: StatusCode, text: String) -> Response<Full<Bytes>> {
+    let mut response = Response::new(Full::new(Bytes::from(text)));
+    *response.status_mut() = status;
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(prometheus::CONTENT_TYPE));
+    if status == StatusCode::METHOD_NOT_ALLOWED {
+        headers.insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
+    }
+    response
+}
+
+const REMOTE_HOST: &str = "forbidden: on the loopback interface, use localhost or 127.0.0.1 as the host name\n";
 const STARTING: &str = "the node is starting";
