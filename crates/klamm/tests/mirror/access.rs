@@ -149,6 +149,23 @@ fn a_fence_that_precedes_the_first_sync_of_acls_is_reported() {
 }
 
 #[test]
+fn the_denial_of_a_grant_that_both_clusters_had_is_undone() {
+    let source = Site::start_source(SECURED);
+    let destination = Site::start_destination(SECURED);
+    source.create_topics(&["orders"]);
+    let add = |site: &Site, acl: &str| site.node.run_tool(&format!("acls --add {acl} --topic orders"));
+    for site in [&source, &destination] {
+        add(site, "--allow-principal User:app --operation Write");
+    }
+    add(&source, "--allow-principal User:reader --operation Read");
+    destination.create_mirror(&source, "main --acls");
+    wait_until(|| destination.node.run_tool("acls --list").contains("User:reader"));
+    add(&source, "--deny-principal User:* --operation Write");
+    destination.mirror("promote main --undo-revocations User:* --timeout 120", 0);
+    destination.node.run_tool("acls --list").assert_lacks("DENY");
+}
+
+#[test]
 fn the_schema_topic_needs_no_writer() {
     let source = Site::start_source(SECURED);
     let destination = Site::start_destination(SECURED);

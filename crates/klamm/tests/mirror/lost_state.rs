@@ -31,6 +31,50 @@ fn offsets_and_acls_follow_the_source_after_the_history_is_deleted() {
 }
 
 #[test]
+fn a_revocation_is_copied_after_the_history_and_its_backup_are_lost() {
+    let properties =
+        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\nsuper.users=User:ANONYMOUS\n";
+    let source = Site::start_source(properties);
+    let mut destination = Site::start_destination(properties);
+    source.create_topics(&["orders"]);
+    let grant = |user| format!("--allow-principal User:{user} --operation Read --topic orders");
+    let is_granted = |site: &Site, user| site.node.run_tool("acls --list").contains(user);
+    source.node.run_tool(&format!("acls --add {}", grant("alice")));
+    // The clients of a local topic may depend on a grant that both clusters have.
+    let shared = "--allow-principal User:shared --operation Read --topic o --resource-pattern-type prefixed";
+    destination.create_topics(&["own"]);
+    for site in [&source, &destination] {
+        site.node.run_tool(&format!("acls --add {shared}"));
+    }
+    destination.node.run_tool(&format!("acls --add {}", grant("local")));
+    destination.create_mirror(&source, "main --acls");
+    wait_until(|| is_granted(&destination, "alice"));
+    // The long interval keeps the broker from restoring the history from its memory.
+    let interval = "configs --alter --broker-defaults --add-config klamm.mirror.sync.interval.ms";
+    destination.node.run_tool(&format!("{interval}=3600000"));
+    destination.mirror("pause main", 0);
+    destination.node.run_tool("topics --delete --topic __klamm_mirror");
+    destination.node.kill();
+    destination.node.start();
+    destination.node.run_tool(&format!("{interval}=200"));
+    destination.mirror("resume main", 0);
+
+    // Each copied grant shows that the sync has run another round.
+    source.node.run_tool(&format!("acls --add {}", grant("bob")));
+    wait_until(|| is_granted(&destination, "bob"));
+    source
+        .node
+        .run_tool(&format!("acls --force --remove {}", grant("alice")));
+    source.node.run_tool(&format!("acls --force --remove {shared}"));
+    source.node.run_tool(&format!("acls --add {}", grant("carol")));
+    wait_until(|| is_granted(&destination, "carol"));
+    assert_eq!(
+        ["alice", "local", "shared"].map(|user| is_granted(&destination, user)),
+        [false, true, true]
+    );
+}
+
+#[test]
 fn a_promotion_rejects_group_offsets_whose_writer_is_unknown() {
     let (source, destination) = Site::start_mirrored(&["orders"]);
     // A synced offset looks like this one after the history and its backup are lost.

@@ -1,4 +1,7 @@
-//! Copies ACLs. The mirror records each ACL before it creates it, and deletes no other.
+//! Copies ACLs. The mirror records each ACL before it creates it, and deletes only recorded ones.
+//!
+//! It also records the source's grants that this cluster already has, so that they follow the source after `__klamm_mirror` was lost,
+//! or after an earlier mirror has copied them. It adopts no denial, because deleting this cluster's own would grant access.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +12,7 @@ use klamm_client::{
     Client, ClientError, Target, read_software_version, requests, resource_type, software_version_request,
 };
 use klamm_mirror::StoredState;
-use klamm_mirror::sync::{AclScope, Revocations, SyncFindingKind, acl_record, created_acls};
+use klamm_mirror::sync::{AclScope, Revocations, SyncFindingKind, acl_record, created_acls, is_internal_topic};
 use klamm_types::ErrorCode;
 
 use super::round::{Role, Round, SyncResult, invalid, local_error, omitted, send_once, source_error};
@@ -49,7 +52,8 @@ pub(super) async fn sync(
             .map(|entry| entry.name.as_str())
             .collect(),
     };
-    let plan = scope.plan(&originals, &local, &created).map_err(invalid)?;
+    let mut plan = scope.plan(&originals, &local, &created).map_err(invalid)?;
+    plan.exclude_shared_grants(&find_other_topics(round));
     if !plan.withheld.is_empty() && matches!(round.role, Role::LeaseHolder(_)) {
         let message = format!(
             "ACL changes of the source ({}) are not copied, because clients have moved; review them with klamm acls",
@@ -61,9 +65,10 @@ pub(super) async fn sync(
     if !round.is_dry_run {
         round.append_history(&records).await?;
         delete(round, &plan.deleted_allows).await?;
-        if !plan.created_denies.is_empty() || !plan.created_allows.is_empty() {
+        if !plan.created_denies.is_empty() || !plan.created_allows.is_empty() || !plan.adopted_allows.is_empty() {
             Box::pin(check_direction(round, source)).await?;
         }
+        record(round, &plan.adopted_allows, &created).await?;
         create(round, &plan.created_denies, &created).await?;
         create(round, &plan.created_allows, &created).await?;
         delete(round, &plan.deleted_denies).await?;
@@ -78,6 +83,15 @@ pub(super) async fn sync(
         withheld: plan.withheld,
         revocations,
     }))
+}
+
+/// Returns the local topics that are not read-only copies of this mirror, except for the internal ones.
+fn find_other_topics<'a>(round: &'a Round<'_>) -> BTreeSet<&'a str> {
+    let is_copy = |name: &str| round.entry(name).is_some_and(|entry| !entry.state.is_stopped());
+    let names = round.local.topics.keys().map(String::as_str);
+    names
+        .filter(|name| !is_internal_topic(name) && !is_copy(name))
+        .collect()
 }
 
 /// Fails if the source copies ACLs from this cluster. An ACL does not show its origin, so the source's copy of an ACL that is
@@ -166,13 +180,17 @@ pub(super) async fn read_local(round: &Round<'_>) -> SyncResult<BTreeSet<Acl>> {
     })
 }
 
-pub(super) async fn create(round: &Round<'_>, acls: &[Acl], recorded: &BTreeSet<Acl>) -> SyncResult {
+async fn record(round: &Round<'_>, acls: &[Acl], recorded: &BTreeSet<Acl>) -> SyncResult {
     let records: Vec<_> = acls
         .iter()
         .filter(|acl| !recorded.contains(acl))
         .map(|acl| acl_record(round.mirror.id, acl, true))
         .collect();
-    round.append_history(&records).await?;
+    round.append_history(&records).await
+}
+
+pub(super) async fn create(round: &Round<'_>, acls: &[Acl], recorded: &BTreeSet<Acl>) -> SyncResult {
+    record(round, acls, recorded).await?;
     for acls in acls.chunks(ACLS_PER_REQUEST_MAX) {
         let response = send_once(round.store.cluster(), &acl_requests::create(acls)).await;
         let results = response.map_err(|error| local_error("create ACLs", &error))?.results;

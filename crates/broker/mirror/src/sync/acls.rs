@@ -26,12 +26,14 @@ pub struct AclPlan {
     pub created_denies: Vec<Acl>,
     pub created_allows: Vec<Acl>,
     pub deleted_denies: Vec<Acl>,
+    /// The source's grants that this cluster already has without a record. Recording them lets their revocation be copied.
+    pub adopted_allows: Vec<Acl>,
     /// The deleted ACLs and new denials of the source that are not applied, because of a moved topic.
     pub withheld: Vec<Acl>,
 }
 
 impl AclScope<'_> {
-    /// Compares complete listings of both clusters. Only ACLs that the mirror has `created` are deleted.
+    /// Compares complete listings of both clusters. Only ACLs that the mirror has `created` or adopted are deleted.
     pub fn plan(
         &self,
         source: &BTreeSet<Acl>,
@@ -50,6 +52,8 @@ impl AclScope<'_> {
             }
             if is_selected && !local.contains(acl) {
                 plan.created_allows.push(acl.clone());
+            } else if is_selected && !created.contains(acl) {
+                plan.adopted_allows.push(acl.clone());
             }
         }
         for acl in source.difference(local).filter(|acl| !is_allow(acl)) {
@@ -105,6 +109,16 @@ impl AclScope<'_> {
     }
 }
 
+impl AclPlan {
+    /// Does not adopt the grants on which the clients of `other_topics` may depend. They can use any group or transactional ID.
+    pub fn exclude_shared_grants(&mut self, other_topics: &BTreeSet<&str>) {
+        self.adopted_allows.retain(|acl| match acl.resource_type {
+            ResourceType::TOPIC => !applies_to_writers(acl, other_topics),
+            _ => other_topics.is_empty(),
+        });
+    }
+}
+
 /// Returns the record to store before the mirror creates an ACL, or the tombstone to store after it has deleted one.
 pub fn acl_record(mirror: MirrorId, acl: &Acl, is_created: bool) -> Record {
     let name = encode_acl(acl);
@@ -115,7 +129,7 @@ pub fn acl_record(mirror: MirrorId, acl: &Acl, is_created: bool) -> Record {
     }
 }
 
-/// Returns the ACLs that a mirror has created or has started to create.
+/// Returns the ACLs that a mirror has created, has started to create, or has adopted.
 pub fn created_acls(history: &History, mirror: MirrorId) -> Result<BTreeSet<Acl>, String> {
     history.synced_names(mirror, SyncedKind::Acl).map(decode_acl).collect()
 }
