@@ -100,7 +100,8 @@ fn format_4_is_readable_with_its_mirror_and_schemas() {
     with_node(&file, || {
         check();
         run_tool(directory, port, "mirror failover main");
-        assert_eq!(api_at(registry_port).register("new", "AVRO", r#""int""#), 6);
+        // The source may have assigned the IDs that follow the copied ones.
+        assert!(api_at(registry_port).register("new", "AVRO", r#""int""#) > 1_000_000_000);
         let mut client = Client::connect(port);
         wait_until(|| topic_configs(&mut client, "live")["max.message.bytes"] == "2000000");
     });
