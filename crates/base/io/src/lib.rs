@@ -72,4 +72,4 @@ pub use thread_handle::{SuspendGuard, ThreadHandle};
 pub use thread_replacer::ThreadReplacer;
 pub use turns::{ArrivalTracker, TurnBudget, end_of_turn, record_replication};
 pub use wake_gated::WakeGated;
-pub use writer_threads::WriterThreads;
+pub use writer_threads::{WriteKind, WriterThreads};

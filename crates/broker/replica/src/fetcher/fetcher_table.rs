@@ -8,6 +8,7 @@ use klamm_types::NodeId;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::paused_partitions::{PausedPartition, PausedPartitions};
 use crate::partition::{FetcherKind, Partition};
 
 /// Identifies a fetcher by its leader, its index among that leader's fetchers, and its kind.
@@ -32,6 +33,8 @@ pub(crate) struct Inbox {
     /// because the task sends its next fetch soon anyway.
     pub(crate) left: Mutex<Vec<Arc<Partition>>>,
     pub(crate) has_partitions: Notify,
+    /// Only the task changes this list.
+    pub(crate) paused: PausedPartitions,
 }
 
 impl FetcherTable {
@@ -76,6 +79,11 @@ impl FetcherTable {
             running.remove(&id);
         }
         is_idle
+    }
+
+    pub(crate) fn paused_partitions(&self) -> Vec<PausedPartition> {
+        let running = self.running.lock();
+        running.values().flat_map(|inbox| inbox.paused.list()).collect()
     }
 
     pub(crate) fn count(&self) -> usize {

@@ -1,7 +1,8 @@
-//! Applies one partition's part of a fetch response to its log.
+//! Applies one partition's part of a fetch response to its log. Anything that would have to wait becomes a [`Job`].
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use klamm_client::Connection;
 use klamm_config::keys;
 use klamm_io::Blocking;
@@ -11,90 +12,149 @@ use klamm_protocol::messages::fetch_response::PartitionData;
 use klamm_types::{ErrorCode, LeaderEpoch, Offset};
 
 use super::Fetchers;
+use super::jobs::{Job, Outcome};
 use super::leader_offsets::LeaderOffsets;
+use super::pause::PauseReason;
+use super::truncation_checkpoints::TruncationCheckpoints;
 use crate::fetcher::fetcher_table::FetcherId;
 use crate::partition::{FetchPosition, FetchedRecords, FollowerStep, Partition, PartitionError, PendingTruncation};
 
-pub(super) struct LogUpdater<'f> {
-    pub(super) fetchers: &'f Fetchers,
-    pub(super) id: FetcherId,
-    pub(super) connection: Option<&'f Connection>,
+#[derive(Clone)]
+pub(super) struct LogUpdater {
+    fetchers: Arc<Fetchers>,
+    id: FetcherId,
+    checkpoints: Arc<TruncationCheckpoints>,
 }
 
-/// The result of processing one partition of a fetch response.
-pub(super) enum Outcome {
-    Done,
-    /// All local records are now committed, and the next fetch is unchanged.
-    Committed,
-    /// The log was truncated below its checkpointed offsets, so the checkpoints must be rewritten.
-    Truncated(PendingTruncation),
-    /// The partition must back off before it is fetched again.
-    Pause,
-}
+impl LogUpdater {
+    pub(super) fn new(fetchers: &Arc<Fetchers>, id: FetcherId) -> Self {
+        Self {
+            fetchers: fetchers.clone(),
+            id,
+            checkpoints: Arc::new(TruncationCheckpoints::new()),
+        }
+    }
 
-impl LogUpdater<'_> {
-    pub(super) async fn apply(
+    pub(super) fn apply(
         &self,
         partition: &Arc<Partition>,
         position: FetchPosition,
         data: &PartitionData,
+        connection: Option<&Connection>,
     ) -> Outcome {
         if PendingTruncation::exists_for(partition) {
-            return Outcome::Pause;
+            return Outcome::BackOff;
         }
         match ErrorCode(data.error_code) {
-            ErrorCode::NONE => {}
-            ErrorCode::OFFSET_OUT_OF_RANGE => return self.reset(partition, position).await,
-            ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE => return self.restart_after_remote(partition, position).await,
+            ErrorCode::NONE => self.append(partition, &read_fetched(position, data)),
+            code @ (ErrorCode::OFFSET_OUT_OF_RANGE | ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE) => {
+                self.query_leader(partition, position, code, connection.cloned())
+            }
             code => {
                 tracing::debug!(
                     partition = %partition.name(), leader = %self.id.leader, %code,
                     "cannot fetch the partition from the leader"
                 );
-                return Outcome::Pause;
+                Outcome::BackOff
             }
         }
-        let fetched = read_fetched(position, data);
-        if partition.try_commit_fetched(self.id.leader, &fetched, &*self.fetchers.context.io.clock) {
+    }
+
+    fn append(&self, partition: &Arc<Partition>, fetched: &FetchedRecords<'_>) -> Outcome {
+        let clock = &*self.fetchers.context.io.clock;
+        if partition.try_commit_fetched(self.id.leader, fetched, clock) {
             return Outcome::Committed;
         }
         self.fetchers
             .count_fetched(partition, self.id.kind, fetched.records.len() as u64);
-        let appended = partition.append_fetched(&fetched, &self.fetchers.context.io.clock);
-        match appended.result().await {
+        match partition.try_append_fetched(fetched, clock) {
+            Some(step) => self.take_step(partition, fetched, step),
+            None => self.queue_append(partition, fetched),
+        }
+    }
+
+    fn queue_append(&self, partition: &Arc<Partition>, fetched: &FetchedRecords<'_>) -> Outcome {
+        let reason = if partition.would_roll(fetched) {
+            PauseReason::Roll
+        } else {
+            PauseReason::QueuedWrite
+        };
+        // Copy the records, because a slice would keep the whole response in memory.
+        let records = Bytes::copy_from_slice(fetched.records);
+        let offsets = fetched.with_records(&[]);
+        let updater = self.clone();
+        let partition = partition.clone();
+        job(reason, records.len(), async move {
+            let fetched = offsets.with_records(&records);
+            let clock = updater.fetchers.context.io.clock.clone();
+            let step = partition.queue_fetched(&fetched, records.clone(), clock).result().await;
+            updater.take_step(&partition, &fetched, step)
+        })
+    }
+
+    fn take_step(
+        &self,
+        partition: &Arc<Partition>,
+        fetched: &FetchedRecords<'_>,
+        step: Result<FollowerStep, PartitionError>,
+    ) -> Outcome {
+        let position = fetched.position;
+        match step {
             Ok(FollowerStep::Append | FollowerStep::Retry) => Outcome::Done,
             Ok(FollowerStep::MarkGap) => {
-                self.on_disk(partition, move |blocking, partition| {
-                    partition.follower_log(position).mark_gap(blocking)
-                })
-                .await
+                let mark = move |blocking, partition: &Partition| partition.follower_log(position).mark_gap(blocking);
+                self.change_files(partition, PauseReason::GapMark, 0, mark)
             }
             Ok(FollowerStep::AppendAroundStart) => {
                 let records = fetched.records.to_vec();
                 let append = move |blocking, partition: &Partition| {
                     partition.follower_log(position).append_around_start(blocking, &records)
                 };
-                self.on_disk(partition, append).await
+                self.change_files(partition, PauseReason::Truncation, fetched.records.len(), append)
             }
             Ok(FollowerStep::Truncate(offset, reason)) => {
-                if fetched.diverging.is_some() {
+                if let Some(diverging) = fetched.diverging {
                     tracing::info!(
                         target: "kafka.server.ReplicaFetcherThread",
                         "Truncating partition {} to {offset} due to leader epoch {} which ends at {}",
-                        partition.name(), data.diverging_epoch.epoch, data.diverging_epoch.end_offset
+                        partition.name(), diverging.epoch, diverging.end_offset
                     );
                 }
                 self.truncate(partition, position, (offset, reason), fetched.log_start)
-                    .await
             }
             Err(error) => self.handle_error(partition, &error),
         }
     }
 
+    /// Returns the job that finds out where the log continues, after the leader has rejected the fetch offset with `code`.
+    fn query_leader(
+        &self,
+        partition: &Arc<Partition>,
+        position: FetchPosition,
+        code: ErrorCode,
+        connection: Option<Connection>,
+    ) -> Outcome {
+        let updater = self.clone();
+        let partition = partition.clone();
+        job(PauseReason::LeaderQuery, 0, async move {
+            let leader = LeaderOffsets {
+                connection: connection.as_ref(),
+                node_id: updater.fetchers.context.node_id,
+                partition: &partition,
+                leader_epoch: position.leader_epoch,
+            };
+            if code == ErrorCode::OFFSET_OUT_OF_RANGE {
+                updater.reset(&partition, position, &leader).await
+            } else {
+                updater.restart_after_remote(&partition, position, &leader).await
+            }
+        })
+    }
+
     /// Handles `OFFSET_OUT_OF_RANGE`: the leader's log ends before the local log end offset, or starts after it.
-    async fn reset(&self, partition: &Arc<Partition>, position: FetchPosition) -> Outcome {
-        let Some(leader_end) = self.leader(partition, position).log_end().await else {
-            return Outcome::Pause;
+    async fn reset(&self, partition: &Arc<Partition>, position: FetchPosition, leader: &LeaderOffsets<'_>) -> Outcome {
+        let Some(leader_end) = leader.log_end().await else {
+            return Outcome::BackOff;
         };
         if leader_end < position.offset {
             tracing::warn!(
@@ -103,16 +163,14 @@ impl LogUpdater<'_> {
                 partition.name(), position.offset
             );
             let reason = TruncationReason::LeaderEnd(leader_end);
-            return self
-                .truncate(partition, position, (leader_end, reason), Offset::UNKNOWN)
-                .await;
+            return self.truncate(partition, position, (leader_end, reason), Offset::UNKNOWN);
         }
-        let Some(leader_start) = self.leader(partition, position).log_start().await else {
-            return Outcome::Pause;
+        let Some(leader_start) = leader.log_start().await else {
+            return Outcome::BackOff;
         };
         if leader_start <= position.offset {
             // The leader's log has grown in the meantime.
-            return Outcome::Pause;
+            return Outcome::BackOff;
         }
         tracing::warn!(
             target: "kafka.server.ReplicaFetcherThread",
@@ -123,10 +181,10 @@ impl LogUpdater<'_> {
         let truncate_fully = move |blocking, partition: &Partition| {
             partition.follower_log(position).truncate_fully(blocking, leader_start)
         };
-        self.on_disk(partition, truncate_fully).await
+        self.change_files(partition, PauseReason::Truncation, 0, truncate_fully)
     }
 
-    async fn truncate(
+    fn truncate(
         &self,
         partition: &Arc<Partition>,
         position: FetchPosition,
@@ -135,18 +193,28 @@ impl LogUpdater<'_> {
     ) -> Outcome {
         let set_aside = self.fetchers.set_aside.clone();
         let truncate = move |blocking, partition: &Partition| {
+            let log = partition.follower_log(position);
+            if !log.is_at_position() {
+                // The job has waited, and the records may belong to a newer leader by now.
+                return Ok(false);
+            }
             set_aside.copy_tail(blocking, partition, position, offset, leader_start);
-            partition.follower_log(position).truncate(blocking, offset, reason)
+            log.truncate(blocking, offset, reason)
         };
-        self.on_disk(partition, truncate).await
+        self.change_files(partition, PauseReason::Truncation, 0, truncate)
     }
 
     /// Handles `OFFSET_MOVED_TO_TIERED_STORAGE` by restarting the log at the end of a remote segment. The partition backs off
-    /// while that segment's state is downloaded, so that a slow store does not delay the other partitions.
-    async fn restart_after_remote(&self, partition: &Arc<Partition>, position: FetchPosition) -> Outcome {
+    /// while that segment's state is downloaded.
+    async fn restart_after_remote(
+        &self,
+        partition: &Arc<Partition>,
+        position: FetchPosition,
+        leader: &LeaderOffsets<'_>,
+    ) -> Outcome {
         let is_new = partition.inspect(|log| log.config().tiering.map(|_| log.is_empty()));
         let (Some(is_new), Ok(tier)) = (is_new.flatten(), self.fetchers.context.work.remote_tier.get()) else {
-            return Outcome::Pause;
+            return Outcome::BackOff;
         };
         let skips_uploaded = is_new
             && self
@@ -154,46 +222,43 @@ impl LogUpdater<'_> {
                 .context
                 .config()
                 .get(keys::FOLLOWER_FETCH_LAST_TIERED_OFFSET_ENABLE);
-        let Some(state) = self
-            .leader(partition, position)
-            .remote_state(&tier, skips_uploaded)
-            .await
-        else {
-            return Outcome::Pause;
+        let Some(state) = leader.remote_state(&tier, skips_uploaded).await else {
+            return Outcome::BackOff;
         };
         let restart = move |blocking, partition: &Partition| {
             partition.follower_log(position).restart_after_remote(blocking, &state)
         };
-        self.on_disk(partition, restart).await
+        self.change_files(partition, PauseReason::Truncation, 0, restart)
     }
 
-    fn leader<'a>(&'a self, partition: &'a Partition, position: FetchPosition) -> LeaderOffsets<'a> {
-        LeaderOffsets {
-            connection: self.connection,
-            node_id: self.fetchers.context.node_id,
-            partition,
-            leader_epoch: position.leader_epoch,
-        }
-    }
-
-    /// Runs a change to the partition's files on a disk thread.
-    async fn on_disk(
+    /// Returns the job that runs a change to the partition's files on a thread of its log directory, and then writes the
+    /// checkpoints if the change returns `true`.
+    fn change_files(
         &self,
         partition: &Arc<Partition>,
+        reason: PauseReason,
+        record_bytes: usize,
         change: impl FnOnce(Blocking, &Partition) -> Result<bool, PartitionError> + Send + 'static,
     ) -> Outcome {
-        let pending = PendingTruncation::start(partition);
-        let changed = partition.clone();
-        let done = self
-            .fetchers
-            .context
-            .run_on_disk_of(partition, move |blocking| change(blocking, &changed))
-            .await;
-        match done {
-            Ok(true) => Outcome::Truncated(pending),
-            Ok(false) => Outcome::Done,
-            Err(error) => self.handle_error(partition, &error),
-        }
+        let updater = self.clone();
+        let partition = partition.clone();
+        job(reason, record_bytes, async move {
+            let _pending = PendingTruncation::start(&partition);
+            let disk = Arc::clone(&partition.disk());
+            let changed = partition.clone();
+            match disk
+                .writers()
+                .run_syncing(move |blocking| change(blocking, &changed))
+                .await
+            {
+                Ok(true) => {
+                    updater.checkpoints.write(&updater.fetchers, updater.id).await;
+                    Outcome::Done
+                }
+                Ok(false) => Outcome::Done,
+                Err(error) => updater.handle_error(&partition, &error),
+            }
+        })
     }
 
     fn handle_error(&self, partition: &Partition, error: &PartitionError) -> Outcome {
@@ -203,7 +268,7 @@ impl LogUpdater<'_> {
         | PartitionError::Log(LogError::OutOfSpace { .. }) = error
         {
             // Back off without logging an error, because other components already log deletions and disk problems.
-            return Outcome::Pause;
+            return Outcome::BackOff;
         }
         tracing::error!(
             target: "kafka.server.ReplicaFetcherThread",
@@ -212,8 +277,16 @@ impl LogUpdater<'_> {
         if let PartitionError::Log(error) = error {
             self.fetchers.failures.log_failed(partition, error);
         }
-        Outcome::Pause
+        Outcome::BackOff
     }
+}
+
+fn job(reason: PauseReason, record_bytes: usize, work: impl Future<Output = Outcome> + Send + 'static) -> Outcome {
+    Outcome::Job(Job {
+        reason,
+        record_bytes,
+        work: Box::pin(work),
+    })
 }
 
 fn read_fetched(position: FetchPosition, data: &PartitionData) -> FetchedRecords<'_> {

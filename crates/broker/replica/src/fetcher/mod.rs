@@ -3,7 +3,7 @@
 //! up to the number of cores. Log directories share neither tasks nor threads, because an append may never return.
 //!
 //! A task is notified when a partition starts following its leader, changes leader epoch, or stops following. It exits
-//! when it has no partitions.
+//! when it has no partitions. It never waits for a single partition: `jobs` runs such work, and `pause` lists the reasons.
 
 mod awaited_commits;
 pub(crate) mod copy_budget;
@@ -11,24 +11,30 @@ pub(crate) mod epoch_query;
 mod failure;
 mod fetch_size;
 pub(crate) mod fetcher_table;
+mod jobs;
 mod leader_check;
 mod leader_offsets;
 mod log_updater;
 mod max_wait;
 mod pacer;
+pub(crate) mod pause;
+mod paused_partitions;
 mod reconciler;
+mod record_memory;
 pub(crate) mod session;
 pub(crate) mod set_aside;
 mod stall_check;
 mod task;
 pub(crate) mod throttle;
+mod truncation_checkpoints;
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use klamm_client::Connection;
 use klamm_config::keys;
-use klamm_io::{NetworkThreads, TaskKind, ThreadHandle, time};
+use klamm_io::{NetworkThreads, TaskKind, ThreadHandle};
 use klamm_protocol::messages::fetch_request::FetchRequest;
 use klamm_types::NodeId;
 use parking_lot::Mutex;
@@ -45,6 +51,7 @@ use crate::metadata::cluster::ClusterView;
 use crate::partition::{FetcherKind, Partition};
 use failure::FetchFailure;
 use fetch_size::FetchSize;
+use pause::PauseReason;
 use reconciler::Reconciler;
 use task::Fetcher;
 
@@ -61,6 +68,8 @@ pub(crate) struct Fetchers {
     checkpointer: Arc<Checkpointer>,
     failures: Arc<FailureHandler>,
     reconciler: Reconciler,
+    /// The size of the fetched records that wait in the jobs of all fetchers.
+    queued_bytes: AtomicUsize,
     pub(crate) set_aside: Arc<SetAsideRecords>,
     /// The network threads on which the fetcher tasks run. The reference is weak because dropping the last strong reference
     /// stops the threads, and a fetcher task that did so would deadlock waiting for its own thread.
@@ -88,6 +97,7 @@ impl Fetchers {
             checkpointer: checkpointer.clone(),
             failures: failures.clone(),
             reconciler: Reconciler::new(cleaner),
+            queued_bytes: AtomicUsize::new(0),
             set_aside: set_aside.clone(),
             threads: OnceLock::new(),
         })
@@ -104,6 +114,25 @@ impl Fetchers {
         self.fetcher_table.count()
     }
 
+    pub(crate) fn queued_bytes(&self) -> usize {
+        self.queued_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Returns the number of paused partitions for each reason.
+    pub(crate) fn paused_counts(&self) -> impl Iterator<Item = (PauseReason, usize)> {
+        let paused = self.fetcher_table.paused_partitions();
+        let count = move |reason| (reason, paused.iter().filter(|paused| paused.reason == reason).count());
+        PauseReason::ALL.into_iter().map(count)
+    }
+
+    /// Describes the long pauses, in clauses whose subject is this broker.
+    pub(crate) fn describe_pauses(&self) -> Vec<String> {
+        paused_partitions::describe(
+            &self.fetcher_table.paused_partitions(),
+            self.context.io.clock.monotonic(),
+        )
+    }
+
     /// Assigns the partition to a fetcher if it follows a leader.
     pub(crate) fn fetch(self: &Arc<Self>, partition: &Arc<Partition>) {
         let Some((leader, kind)) = partition.fetcher() else {
@@ -116,7 +145,7 @@ impl Fetchers {
         if let Some(inbox) = self.fetcher_table.assign(id, partition) {
             let fetchers = self.clone();
             self.thread_for(id, &threads).spawn(TaskKind::ReplicaFetcher, |scope| {
-                Fetcher::new(fetchers, id, inbox).run(scope)
+                Fetcher::new(fetchers, id, inbox, scope.clone()).run(scope)
             });
         }
     }
@@ -141,26 +170,6 @@ impl Fetchers {
     fn is_suspended(&self, id: FetcherId) -> bool {
         let disk = self.disk_of(id);
         disk.is_suspended() && disk.health().has_overdue_job()
-    }
-
-    /// Checkpoints the offsets that a fetcher's truncations have lowered. Waits for a stalled disk, which a checkpoint skips,
-    /// and retries while disk space or file descriptors are exhausted.
-    async fn checkpoint_truncations(&self, id: FetcherId) {
-        let disk = self.disk_of(id);
-        let directory = disk.directory_id();
-        loop {
-            if disk.health().is_stalled() {
-                time::sleep(DISK_POLL_INTERVAL).await;
-                continue;
-            }
-            disk.wait_out_simulated_hang(&self.context.io).await;
-            let checkpointer = self.checkpointer.clone();
-            let write = move || checkpointer.try_checkpoint_logs(directory);
-            if self.context.io.disk_threads.run(write).await {
-                return;
-            }
-            time::sleep(CHECKPOINT_BACKOFF).await;
-        }
     }
 
     /// Returns the number of followers whose reconciliation is running or queued.
@@ -250,7 +259,6 @@ fn thread_index(id: FetcherId, disks: usize, cpu_count: usize) -> usize {
 }
 
 const DISK_POLL_INTERVAL: Duration = Duration::from_millis(100);
-const CHECKPOINT_BACKOFF: Duration = Duration::from_secs(1);
 const CORES_PER_FETCHER: usize = 4;
 /// Each fetcher needs a connection, a response buffer and one of the leader's fetch sessions.
 const DERIVED_FETCHERS_MAX: usize = 4;

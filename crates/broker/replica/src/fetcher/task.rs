@@ -1,4 +1,7 @@
 //! A replica fetcher task: fetches from one leader in a loop and passes each partition its part of the response.
+//!
+//! The loop waits only for the leader, and briefly for jobs that have just started. A partition that has to wait for anything else
+//! leaves the session, and a later request adds it again.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,9 +18,11 @@ use super::Fetchers;
 use super::awaited_commits::AwaitedCommits;
 use super::failure::FetchFailure;
 use super::fetch_size::Received;
+use super::jobs::{Jobs, Outcome};
 use super::leader_check::LeaderCheck;
-use super::log_updater::{LogUpdater, Outcome};
+use super::log_updater::LogUpdater;
 use super::pacer::{FetchPacer, Turn};
+use super::pause::{self, Conditions, Pause, PauseReason, THROTTLE_BACKOFF};
 use super::session::{FetcherSession, Replica, ReplicaMap};
 use super::stall_check::StallCheck;
 use crate::context::BrokerContext;
@@ -30,9 +35,10 @@ pub(super) struct Fetcher {
     id: FetcherId,
     inbox: Arc<Inbox>,
     partitions: ReplicaMap<PartitionState>,
-    /// The partitions that are backing off, ordered by the end of their backoff. An entry is stale unless its time equals
-    /// the partition's `paused_until`.
-    paused: BTreeSet<(Monotonic, Replica)>,
+    /// The times at which paused partitions are checked again. An entry may outlast its pause.
+    backoffs: BTreeSet<(Monotonic, Replica)>,
+    jobs: Jobs,
+    updater: LogUpdater,
     session: FetcherSession,
     awaited_commits: AwaitedCommits,
     /// Present only in a catch-up fetcher.
@@ -40,8 +46,6 @@ pub(super) struct Fetcher {
     connection: Option<Connection>,
     leader_check: LeaderCheck,
     stall_check: StallCheck,
-    /// Partitions to sync before a fetch acknowledges their records to the leader.
-    unsynced: Vec<Arc<Partition>>,
     /// When a fetch was last interrupted for newly added partitions.
     interrupted_at: Option<Monotonic>,
     /// How long newly added partitions wait for the first response on a connection.
@@ -57,27 +61,27 @@ struct PartitionState {
     partition: Arc<Partition>,
     /// The number of consecutive errors.
     failures: u32,
-    /// The end of the partition's backoff.
-    paused_until: Option<Monotonic>,
+    pause: Option<Pause>,
 }
 
 impl Fetcher {
-    pub(super) fn new(fetchers: Arc<Fetchers>, id: FetcherId, inbox: Arc<Inbox>) -> Self {
+    pub(super) fn new(fetchers: Arc<Fetchers>, id: FetcherId, inbox: Arc<Inbox>, scope: Tasks) -> Self {
         let is_catch_up = id.kind == FetcherKind::CatchUp;
         Self {
             stall_check: StallCheck::new(&fetchers, id.leader),
             pacer: is_catch_up.then(|| FetchPacer::new(&fetchers.throttles.copy_budget, &fetchers.catch_up_size)),
             context: fetchers.context.clone(),
+            jobs: Jobs::new(&fetchers, scope),
+            updater: LogUpdater::new(&fetchers, id),
             fetchers,
             id,
             inbox,
             partitions: ReplicaMap::default(),
-            paused: BTreeSet::new(),
+            backoffs: BTreeSet::new(),
             session: FetcherSession::new(is_catch_up),
             awaited_commits: AwaitedCommits::default(),
             connection: None,
             leader_check: LeaderCheck::default(),
-            unsynced: Vec::new(),
             interrupted_at: None,
             connect_grace: CONNECT_GRACE,
             has_failed: false,
@@ -90,7 +94,9 @@ impl Fetcher {
         let mut current_backoff = backoff.clone();
         loop {
             self.process_inbox();
-            if self.partitions.is_empty() && self.fetchers.fetcher_table.end(self.id) {
+            self.resume_partitions();
+            self.jobs.start_group_commit();
+            if self.partitions.is_empty() && self.jobs.is_empty() && self.fetchers.fetcher_table.end(self.id) {
                 return;
             }
             let step = tokio::select! {
@@ -111,18 +117,13 @@ impl Fetcher {
             return Ok(());
         }
         let inbox = self.inbox.clone();
-        if self.session.is_empty() {
-            let until = self.paused.first().map(|(until, _)| *until);
-            let clock = self.context.io.clock.clone();
+        if let Some(until) = self.idle_until() {
             tokio::select! {
                 biased;
                 () = inbox.has_partitions.notified() => {}
-                () = time::sleep_until(&*clock, until.unwrap_or(Monotonic(u64::MAX))) => {}
+                () = self.jobs.wait() => {}
+                () = time::sleep_until(&*self.context.io.clock, until) => {}
             }
-            return Ok(());
-        }
-        self.sync_appends().await;
-        if self.session.is_empty() {
             return Ok(());
         }
         let Some(max_bytes) = self.take_turn().await else {
@@ -155,7 +156,7 @@ impl Fetcher {
             Ok(response) => {
                 self.has_failed = false;
                 self.connect_grace = CONNECT_GRACE;
-                self.process_response(response).await;
+                self.process_response(response);
                 self.reconnect_unless_leader();
                 Ok(())
             }
@@ -182,20 +183,12 @@ impl Fetcher {
         }
     }
 
-    /// Syncs the records that must be on disk before the next fetch acknowledges them.
-    async fn sync_appends(&mut self) {
-        let unsynced = std::mem::take(&mut self.unsynced);
-        let are_synced = unsynced.is_empty() || self.fetchers.flusher.commit_to_disk(unsynced.clone()).await;
-        for partition in unsynced {
-            let replica = (partition.topic_id(), partition.name().partition);
-            if !partition.is_online() {
-                // The disk failed during the sync, so the records must not be acknowledged to the leader.
-                self.refresh(replica);
-            } else if !are_synced && partition.owes_group_commit() {
-                // The sync failed, for example because no file descriptor was free. Pause this partition without
-                // acknowledging its records, and keep fetching the other partitions.
-                self.pause(replica);
-            }
+    /// Returns the time until which no fetch should be sent, unless a job finishes or a partition is added.
+    fn idle_until(&self) -> Option<Monotonic> {
+        if self.session.is_empty() {
+            Some(self.backoffs.first().map_or(Monotonic(u64::MAX), |(until, _)| *until))
+        } else {
+            self.jobs.grace_end()
         }
     }
 
@@ -247,80 +240,119 @@ impl Fetcher {
             let state = PartitionState {
                 partition,
                 failures: 0,
-                paused_until: None,
+                pause: None,
             };
-            self.partitions.insert(replica, state);
-            self.refresh(replica);
-        }
-        let now = self.context.io.clock.monotonic();
-        while let Some(&(until, replica)) = self.paused.first().filter(|(until, _)| *until <= now) {
-            self.paused.pop_first();
-            let state = self.partitions.get_mut(&replica);
-            if let Some(state) = state.filter(|state| state.paused_until == Some(until)) {
-                state.paused_until = None;
-                self.refresh(replica);
+            if self
+                .partitions
+                .insert(replica, state)
+                .is_some_and(|old| old.pause.is_some())
+            {
+                self.inbox.paused.remove(replica);
             }
+            self.refresh(replica);
         }
     }
 
-    /// Updates the partition's fetch position, or drops the partition if it now belongs to another leader or fetcher.
+    /// Checks the partitions whose job has finished or whose backoff has ended.
+    fn resume_partitions(&mut self) {
+        for (replica, reason, outcome) in self.jobs.take_finished() {
+            // A partition that has left the session receives its high watermark when it returns, and one with an error is
+            // part of every response.
+            let may_miss_offsets = reason != PauseReason::LeaderQuery && self.session.sent_position(&replica).is_some();
+            if self.handle_outcome(replica, outcome) && may_miss_offsets {
+                self.session.restart();
+            }
+        }
+        let now = self.context.io.clock.monotonic();
+        while let Some(&(_, replica)) = self.backoffs.first().filter(|(until, _)| *until <= now) {
+            self.backoffs.pop_first();
+            self.refresh(replica);
+        }
+    }
+
+    /// Returns `true` if the partition has no job and still needs the leader's high watermark. The session must then restart,
+    /// because a Kafka leader sends an unchanged value only once per session.
+    fn handle_outcome(&mut self, replica: Replica, outcome: Outcome) -> bool {
+        let is_committed = matches!(outcome, Outcome::Committed);
+        match outcome {
+            Outcome::Done | Outcome::Committed => {
+                if let Some(state) = self.partitions.get_mut(&replica) {
+                    state.failures = 0;
+                }
+            }
+            Outcome::BackOff => self.back_off(replica),
+            Outcome::Job(job) => self.jobs.start(replica, job),
+        }
+        if is_committed {
+            self.awaited_commits.remove(replica);
+            return false;
+        }
+        self.refresh(replica).is_some_and(|next| next.awaits_high_watermark) && self.jobs.reason_of(replica).is_none()
+    }
+
+    /// Updates the partition's fetch position and its pause, or drops the partition if it now belongs to another leader or
+    /// fetcher.
     fn refresh(&mut self, replica: Replica) -> Option<NextFetch> {
         let state = self.partitions.get_mut(&replica)?;
         self.awaited_commits.remove(replica);
-        let is_throttled = self.fetchers.throttles.follower.is_throttled(state.partition.name());
-        let next = state.partition.next_fetch(self.id.leader, self.id.kind, is_throttled);
-        let (position, owner) = next.map(|next| (next.position, next.fetcher)).unzip();
-        if owner.is_some_and(|kind| self.fetchers.fetcher_of(&state.partition, self.id.leader, kind) != self.id) {
+        let partition = &state.partition;
+        let is_throttled = self.fetchers.throttles.follower.is_throttled(partition.name());
+        let Some(next) = partition.next_fetch(self.id.leader, self.id.kind, is_throttled) else {
+            self.remove(replica);
+            return None;
+        };
+        if self.fetchers.fetcher_of(partition, self.id.leader, next.fetcher) != self.id {
             // Hand the partition over to its new fetcher, or both fetchers would fetch it.
-            let partition = state.partition.clone();
-            self.partitions.swap_remove(&replica);
-            self.session.set(replica, None);
-            self.fetchers.fetch(&partition);
+            self.fetchers.fetch(partition);
+            self.remove(replica);
             return None;
         }
-        let may_pause = is_throttled && owner == Some(FetcherKind::Regular) && state.paused_until.is_none();
-        if may_pause && self.fetchers.exceeds_throttle(&state.partition) {
-            state.paused_until = Some(self.context.io.clock.monotonic().plus(THROTTLE_BACKOFF));
+        let job = self.jobs.reason_of(replica);
+        if next.awaits_reconciliation && job.is_none() {
+            self.fetchers.reconcile(partition, self.id);
         }
-        if next.is_some_and(|next| next.awaits_reconciliation) {
-            self.fetchers.reconcile(&state.partition, self.id);
-            let now = self.context.io.clock.monotonic();
-            state
-                .paused_until
-                .get_or_insert(now.plus(super::reconciler::POLL_INTERVAL));
+        let is_limited = is_throttled && next.fetcher == FetcherKind::Regular;
+        let conditions = Conditions {
+            job,
+            current: state.pause,
+            exceeds_throttle: is_limited && self.fetchers.exceeds_throttle(partition),
+            next,
+        };
+        let now = || self.context.io.clock.monotonic();
+        let pause = pause::choose(conditions, now);
+        let was_paused = std::mem::replace(&mut state.pause, pause).is_some();
+        if let Some(Pause { reason, until }) = pause {
+            self.inbox.paused.insert(replica, partition, reason, now());
+            self.backoffs.extend(until.map(|until| (until, replica)));
+            if reason == PauseReason::GroupCommit && job.is_none() {
+                self.jobs.request_group_commit(replica, partition.clone());
+            }
+        } else if was_paused {
+            self.inbox.paused.remove(replica);
         }
-        if next.is_some_and(|next| next.is_suspended) {
-            let now = self.context.io.clock.monotonic();
-            state.paused_until.get_or_insert(now.plus(SUSPENSION_BACKOFF));
+        if pause.is_none() && next.delays_consumer {
+            self.awaited_commits.insert(replica, now());
         }
-        if next.is_some_and(|next| next.awaits_truncation) {
-            let now = self.context.io.clock.monotonic();
-            state.paused_until.get_or_insert(now.plus(TRUNCATION_BACKOFF));
-        }
-        let is_paused = state.paused_until.is_some();
-        self.paused.extend(state.paused_until.map(|until| (until, replica)));
-        if !is_paused && next.is_some_and(|next| next.delays_consumer) {
-            self.awaited_commits.insert(replica, self.context.io.clock.monotonic());
-        }
-        if next.is_some_and(|next| next.owes_group_commit) {
-            self.unsynced.push(state.partition.clone());
-        }
-        if position.is_none() {
-            self.partitions.swap_remove(&replica);
-        }
-        self.session.set(replica, position.filter(|_| !is_paused));
-        next
+        self.session.set(replica, pause.is_none().then_some(next.position));
+        Some(next)
     }
 
-    fn pause(&mut self, replica: Replica) -> Option<NextFetch> {
+    fn remove(&mut self, replica: Replica) {
+        self.partitions.swap_remove(&replica);
+        self.inbox.paused.remove(replica);
+        self.session.set(replica, None);
+    }
+
+    fn back_off(&mut self, replica: Replica) {
         let backoff_max = self.context.config().duration(keys::REPLICA_FETCH_BACKOFF_MS);
-        let now = self.context.io.clock.monotonic();
         if let Some(state) = self.partitions.get_mut(&replica) {
             let backoff = Backoff::without_jitter(PARTITION_BACKOFF, backoff_max).delay_after(state.failures);
             state.failures += 1;
-            state.paused_until = Some(now.plus(backoff));
+            state.pause = Some(Pause {
+                reason: PauseReason::Error,
+                until: Some(self.context.io.clock.monotonic().plus(backoff)),
+            });
         }
-        self.refresh(replica)
     }
 
     /// Closes the connection and refreshes all fetch positions for the next connection.
@@ -412,7 +444,7 @@ impl Fetcher {
             // Leader changes often come in a series, and this fetch cannot be interrupted for the next one yet.
             Some(Duration::ZERO)
         } else {
-            self.paused.first().map(|(until, _)| until.since(now()))
+            self.backoffs.first().map(|(until, _)| until.since(now()))
         }
     }
 
@@ -424,8 +456,13 @@ impl Fetcher {
         let next = self.session.next_request(config.get(keys::REPLICA_FETCH_MAX_BYTES));
         let max_wait_ms = super::max_wait::choose(config.get(keys::REPLICA_FETCH_WAIT_MAX_MS), self.next_request_in());
         let max_wait_ms = max_wait_ms.min(self.awaited_commits.wait_ms_max(|| self.context.io.clock.monotonic()));
+        self.jobs.record_fetch();
         let request = FetchRequest {
-            max_wait_ms: if is_first { 0 } else { max_wait_ms },
+            max_wait_ms: if is_first {
+                0
+            } else {
+                max_wait_ms.min(self.jobs.wait_ms_max())
+            },
             min_bytes: config.get(keys::REPLICA_FETCH_MIN_BYTES).min(max_bytes),
             max_bytes,
             session_id: next.id,
@@ -442,14 +479,13 @@ impl Fetcher {
         }
     }
 
-    async fn process_response(&mut self, response: FetchResponse) {
+    fn process_response(&mut self, response: FetchResponse) {
         if response.error_code != 0 {
             let code = ErrorCode(response.error_code);
             tracing::debug!(leader = %self.id.leader, %code, "the fetch session was closed by an error");
             return self.session.restart();
         }
         self.session.handle_response(response.session_id);
-        let mut truncated = Vec::new();
         let mut has_missed_high_watermark = false;
         for topic in response.responses {
             for data in topic.partitions {
@@ -459,67 +495,29 @@ impl Fetcher {
                 else {
                     continue;
                 };
-                let partition = state.partition.clone();
                 let now = || self.context.io.clock.monotonic();
                 self.leader_check.record(ErrorCode(data.error_code), now);
                 if data.records.as_ref().is_some_and(|records| !records.bytes().is_empty()) {
                     self.session.mark_served(replica);
                 }
-                let outcome = self.process_partition(&partition, position, &data).await;
-                if !matches!(outcome, Outcome::Pause)
-                    && let Some(state) = self.partitions.get_mut(&replica)
-                {
-                    state.failures = 0;
-                }
-                let next = match outcome {
-                    Outcome::Done => self.refresh(replica),
-                    Outcome::Pause => self.pause(replica),
-                    Outcome::Committed => {
-                        self.awaited_commits.remove(replica);
-                        None
-                    }
-                    Outcome::Truncated(pending) => {
-                        truncated.push((replica, pending));
-                        None
-                    }
-                };
-                has_missed_high_watermark |=
-                    data.error_code == 0 && next.is_some_and(|next| next.awaits_high_watermark);
-            }
-        }
-        if !truncated.is_empty() {
-            self.fetchers.checkpoint_truncations(self.id).await;
-            for (replica, pending) in truncated {
-                drop(pending);
-                has_missed_high_watermark |= self.refresh(replica).is_some_and(|next| next.awaits_high_watermark);
+                let outcome = self.process_partition(&state.partition, position, &data);
+                has_missed_high_watermark |= self.handle_outcome(replica, outcome) && data.error_code == 0;
             }
         }
         if has_missed_high_watermark {
-            // Restart the session to receive the high watermark again, because a Kafka leader sends an unchanged value only
-            // once per session.
             self.session.restart();
         }
     }
 
-    async fn process_partition(
-        &self,
-        partition: &Arc<Partition>,
-        position: FetchPosition,
-        data: &PartitionData,
-    ) -> Outcome {
+    fn process_partition(&self, partition: &Arc<Partition>, position: FetchPosition, data: &PartitionData) -> Outcome {
         if let ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED =
             ErrorCode(data.error_code)
             && self.is_rejection_log_due()
         {
             self.report(&FetchFailure::NotAuthorized);
-            return Outcome::Pause;
+            return Outcome::BackOff;
         }
-        let updater = LogUpdater {
-            fetchers: &self.fetchers,
-            id: self.id,
-            connection: self.connection.as_ref(),
-        };
-        updater.apply(partition, position, data).await
+        self.updater.apply(partition, position, data, self.connection.as_ref())
     }
 }
 
@@ -528,10 +526,6 @@ const RECONNECT_BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// The initial backoff after a partition error. It is short because the error often means that the new leader has not yet
 /// received the metadata about its election.
 const PARTITION_BACKOFF: Duration = Duration::from_millis(5);
-/// The backoff of a partition that exceeds the replication throttle.
-const THROTTLE_BACKOFF: Duration = Duration::from_millis(100);
-/// The backoff of a partition that another fetcher is still truncating.
-const TRUNCATION_BACKOFF: Duration = Duration::from_millis(20);
 /// A leader that has records to send responds within this time.
 const RESPONSE_GRACE: Duration = Duration::from_millis(2);
 /// The minimum time between interruptions of a fetch in flight. Each interruption requires a new connection and a full
@@ -543,5 +537,3 @@ const INTERRUPTED_PARTITIONS_MAX: usize = 4000;
 /// The initial time allowed for opening a connection. It doubles each time that it is exceeded.
 const CONNECT_GRACE: Duration = Duration::from_millis(500);
 const CONNECT_GRACE_MAX: Duration = Duration::from_secs(30);
-/// The interval at which a replica under an offline alias checks whether it may fetch again.
-const SUSPENSION_BACKOFF: Duration = Duration::from_millis(500);

@@ -189,13 +189,14 @@ impl Partition {
         append: Append,
     ) -> Result<PendingWrite<AppendResult>, PartitionError> {
         let checked = self.validate(&mut batch, append)?;
+        let size = AppendSize::from_iter([*checked.header()]);
         let state = self.state.lock();
         state.check_append(append)?;
         let epoch = state.role.epoch();
         let searches_log = |log: &PartitionLog| log.producers().retry_search_end(checked.header()).is_some();
         if state.slot.log().is_some_and(searches_log) {
             drop(state);
-        } else if let Some(turn) = AppendTurn::try_take(self, state, &AppendSize::from_iter([*checked.header()])) {
+        } else if let Some(turn) = AppendTurn::try_take(self, state, &size) {
             return Ok(PendingWrite::done(self.write_batch(turn, batch, checked, append)));
         }
         let mut bytes = batch.bytes.to_vec();
@@ -204,15 +205,20 @@ impl Partition {
             expected_offset,
             ..
         } = batch;
-        Ok(PendingWrite::queue(self, Some(epoch), move |blocking, partition| {
-            let batch = Submission {
-                bytes: &mut bytes,
-                checked: Some(Ok(checked)),
-                verification,
-                expected_offset,
-            };
-            partition.append_blocking(blocking, batch, append, Some(epoch))
-        }))
+        Ok(PendingWrite::queue(
+            self,
+            Some(epoch),
+            Some(size),
+            move |blocking, partition| {
+                let batch = Submission {
+                    bytes: &mut bytes,
+                    checked: Some(Ok(checked)),
+                    verification,
+                    expected_offset,
+                };
+                partition.append_blocking(blocking, batch, append, Some(epoch))
+            },
+        ))
     }
 
     /// Like [`Self::append`], but ignores the queue. Fails if `submitted_in` is a

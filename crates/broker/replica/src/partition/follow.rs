@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use klamm_io::{Blocking, Clock, Monotonic};
 use klamm_log::{AppendSize, CompactionGaps, EpochEndOffset, LogConfig, LogSnapshot, LogStartReason, PartitionLog};
 use klamm_records::Batches;
@@ -74,7 +75,7 @@ impl Partition {
     }
 
     /// Applies a result that only commits all records of an in-sync follower, which leaves its next fetch unchanged. Returns
-    /// `false` if the result needs [`Self::append_fetched`] instead.
+    /// `false` if the result needs [`Self::try_append_fetched`] instead.
     pub(crate) fn try_commit_fetched(&self, leader: NodeId, fetched: &FetchedRecords<'_>, clock: &dyn Clock) -> bool {
         let position = fetched.position;
         let is_commit =
@@ -158,34 +159,41 @@ impl Partition {
         has_moved && matches!(state.role, Role::Follower(_))
     }
 
-    /// Appends the records of a fetch response, unless the log must be truncated first. The caller performs the
-    /// resulting step on a disk thread if it modifies files.
-    pub(crate) fn append_fetched(
-        self: &Arc<Self>,
+    /// Appends the records of a fetch response, unless the log must be truncated first. The caller performs the resulting step
+    /// on another thread if it modifies files. Returns `None` if the append has to wait, and needs [`Self::queue_fetched`].
+    pub(crate) fn try_append_fetched(
+        &self,
         fetched: &FetchedRecords<'_>,
-        clock: &Arc<dyn Clock>,
-    ) -> PendingWrite<FollowerStep> {
+        clock: &dyn Clock,
+    ) -> Option<Result<FollowerStep, PartitionError>> {
         let size = fetched.size();
         let state = self.state.lock();
         if fetched.records.is_empty() && !state.has_writes() {
-            return PendingWrite::done(self.apply_offsets(state, fetched, &**clock));
+            return Some(self.apply_offsets(state, fetched, clock));
         }
-        if let Some(turn) = AppendTurn::try_take(self, state, &size) {
-            return PendingWrite::done(self.write_fetched(turn, fetched, &**clock));
-        }
-        let records = fetched.records.to_vec();
-        let offsets = FetchedRecords {
-            records: &[],
-            ..*fetched
-        };
-        let clock = clock.clone();
-        PendingWrite::queue(self, None, move |blocking, partition| {
-            let records = records.as_slice();
-            partition.append_fetched_blocking(blocking, &FetchedRecords { records, ..offsets }, &*clock)
+        AppendTurn::try_take(self, state, &size).map(|turn| self.write_fetched(turn, fetched, clock))
+    }
+
+    /// Returns whether appending the records would roll the log now.
+    pub(crate) fn would_roll(&self, fetched: &FetchedRecords<'_>) -> bool {
+        let size = fetched.size();
+        super::write_queue::may_sync(&self.state.lock(), &size)
+    }
+
+    /// Like [`Self::try_append_fetched`], but appends after the earlier writes. `records` is a copy of the fetched records.
+    pub(crate) fn queue_fetched(
+        self: &Arc<Self>,
+        fetched: &FetchedRecords<'_>,
+        records: Bytes,
+        clock: Arc<dyn Clock>,
+    ) -> PendingWrite<FollowerStep> {
+        let offsets = fetched.with_records(&[]);
+        PendingWrite::queue(self, None, Some(fetched.size()), move |blocking, partition| {
+            partition.append_fetched_blocking(blocking, &offsets.with_records(&records), &*clock)
         })
     }
 
-    /// Like [`Self::append_fetched`], but ignores the queue.
+    /// Like [`Self::queue_fetched`], but ignores the queue.
     pub(crate) fn append_fetched_blocking(
         &self,
         blocking: Blocking,
@@ -258,6 +266,16 @@ impl Partition {
 }
 
 impl FetchedRecords<'_> {
+    pub(crate) fn with_records<'r>(&self, records: &'r [u8]) -> FetchedRecords<'r> {
+        FetchedRecords {
+            position: self.position,
+            diverging: self.diverging,
+            high_watermark: self.high_watermark,
+            log_start: self.log_start,
+            records,
+        }
+    }
+
     fn size(&self) -> AppendSize {
         Batches::new(self.records)
             .flatten()

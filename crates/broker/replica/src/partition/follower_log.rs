@@ -23,6 +23,14 @@ enum Restart {
 }
 
 impl FollowerLog<'_> {
+    /// Returns whether a change would currently take effect.
+    pub(crate) fn is_at_position(&self) -> bool {
+        let state = self.partition.state.lock();
+        let position = (self.position.offset, self.position.last_epoch);
+        matches!(&state.role, Role::Follower(follower) if follower.epoch() == self.position.leader_epoch)
+            && state.log.as_ref().is_some_and(|log| fetch_offset(log) == position)
+    }
+
     /// Truncates the log to `offset`.
     pub(crate) fn truncate(
         &self,

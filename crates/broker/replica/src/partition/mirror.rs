@@ -87,9 +87,12 @@ impl MirrorLeader {
         }
         let leader = self.clone();
         let batches = batches.to_vec();
-        PendingWrite::queue(&self.partition, Some(self.epoch), move |blocking, partition| {
-            leader.write(AppendTurn::wait(blocking, partition, &size), end, &batches)
-        })
+        PendingWrite::queue(
+            &self.partition,
+            Some(self.epoch),
+            Some(size),
+            move |blocking, partition| leader.write(AppendTurn::wait(blocking, partition, &size), end, &batches),
+        )
     }
 
     fn write(&self, turn: AppendTurn<'_>, end: Offset, batches: &[u8]) -> Result<u32, PartitionError> {

@@ -3,6 +3,8 @@
 //! A write runs on the thread that receives it if the queue is empty, the log is free and the disk is quick. Otherwise it is
 //! queued, and its caller waits for the [`PendingWrite`]. The callers limit the queue: each waits before it submits more, and a
 //! write that its caller has abandoned is dropped.
+//!
+//! A queue moves to the threads for syncs when its next write needs one, so that rolls cannot occupy all writer threads.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -10,13 +12,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use std::thread;
 
-use klamm_io::Blocking;
+use klamm_io::{Blocking, WriteKind};
 use klamm_log::AppendSize;
 use klamm_types::LeaderEpoch;
 use parking_lot::MutexGuard;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
-use super::log_slot::{Access, BorrowedLog, ReturnedLog};
+use super::log_slot::{Access, BorrowedLog, LogSlot, ReturnedLog};
 use super::{Partition, PartitionError, ReplicaState, StateGuard};
 use crate::directories::disk::disk_guard::Writer;
 use crate::partition::waiting::{Event, Wake};
@@ -48,11 +50,14 @@ struct QueuedJobs(VecDeque<Box<dyn Job>>);
 
 trait Job: Send {
     fn is_abandoned(&self) -> bool;
+    fn size(&self) -> Option<AppendSize>;
     fn run(self: Box<Self>, blocking: Blocking, partition: &Partition);
 }
 
 struct QueuedJob<F, T> {
     work: F,
+    /// The size of the append, or `None` if the job appends nothing.
+    size: Option<AppendSize>,
     /// The channel to the caller, or `None` if the job runs although no caller waits for it.
     result: Option<oneshot::Sender<JobResult<T>>>,
 }
@@ -124,11 +129,13 @@ impl<T: Send + 'static> PendingWrite<T> {
     pub(super) fn queue(
         partition: &Arc<Partition>,
         leader_epoch: Option<LeaderEpoch>,
+        size: Option<AppendSize>,
         work: impl FnOnce(Blocking, &Partition) -> Result<T, PartitionError> + Send + 'static,
     ) -> Self {
         let (sender, result) = oneshot::channel();
         let job = QueuedJob {
             work,
+            size,
             result: Some(sender),
         };
         WriteQueue::push(partition, Box::new(job));
@@ -151,7 +158,7 @@ impl<T: Send + 'static> PendingWrite<T> {
         }
         let leader_epoch = state.role.is_leader().then(|| state.role.epoch());
         drop(state);
-        Self::queue(partition, leader_epoch, |blocking, partition| {
+        Self::queue(partition, leader_epoch, None, |blocking, partition| {
             work(partition, partition.wait_for_log(blocking))
         })
     }
@@ -172,7 +179,14 @@ impl WriteQueue {
             work(blocking, partition);
             Ok(())
         };
-        Self::push(partition, Box::new(QueuedJob { work, result: None }));
+        Self::push(
+            partition,
+            Box::new(QueuedJob {
+                work,
+                size: None,
+                result: None,
+            }),
+        );
     }
 
     fn push(partition: &Arc<Partition>, job: Box<dyn Job>) {
@@ -186,34 +200,48 @@ impl WriteQueue {
         }
         jobs.push_back(job);
         state.skip_tracking();
+        let kind = next_kind(&state);
         drop(state);
         if !was_active {
-            Self::schedule(partition.clone());
+            Self::schedule(partition.clone(), kind);
         }
     }
 
-    fn schedule(partition: Arc<Partition>) {
+    fn schedule(partition: Arc<Partition>, kind: WriteKind) {
         let disk = Arc::clone(&partition.disk());
-        disk.writers().spawn(move |blocking| {
-            let is_empty = !(0..JOBS_PER_TURN_MAX).all(|_| Self::run_next(blocking, &partition));
+        disk.writers().spawn(kind, move |blocking| {
+            let next = Self::run_turn(blocking, &partition, kind);
             partition.waiting.wake(Event::QueuedWrites);
-            if !is_empty {
-                Self::schedule(partition);
+            if let Some(kind) = next {
+                Self::schedule(partition, kind);
             }
         });
     }
 
-    /// Runs the oldest job. Returns `false`, and lets writes run on their own threads again, if there is none.
-    fn run_next(blocking: Blocking, partition: &Partition) -> bool {
-        let mut state = partition.state.lock();
-        let jobs = state.writes.0.as_mut().expect("only one writer thread may run a queue");
-        let job = jobs.0.pop_front();
-        if job.is_none() {
-            state.writes.0 = None;
+    /// Runs the oldest jobs on a thread for `kind`, and returns the threads for the remaining ones. If none remains, it lets
+    /// writes run on their own threads again.
+    fn run_turn(blocking: Blocking, partition: &Partition, kind: WriteKind) -> Option<WriteKind> {
+        for _ in 0..JOBS_PER_TURN_MAX {
+            let mut state = partition.state.lock();
+            if kind == WriteKind::Buffered && state.writes.len() > 0 {
+                // Only the log itself shows whether an append rolls it.
+                while state.is_log_borrowed() && !state.slot.is_rewriting() {
+                    LogSlot::wait_briefly(&mut state, &partition.log_returned);
+                }
+                if next_kind(&state) == WriteKind::Syncing {
+                    return Some(WriteKind::Syncing);
+                }
+            }
+            let jobs = state.writes.0.as_mut().expect("only one writer thread may run a queue");
+            let job = jobs.0.pop_front();
+            if job.is_none() {
+                state.writes.0 = None;
+            }
+            state.skip_tracking();
+            drop(state);
+            job?.run(blocking, partition);
         }
-        state.skip_tracking();
-        drop(state);
-        job.map(|job| job.run(blocking, partition)).is_some()
+        Some(WriteKind::Buffered)
     }
 }
 
@@ -232,11 +260,15 @@ where
         self.result.as_ref().is_some_and(oneshot::Sender::is_closed)
     }
 
+    fn size(&self) -> Option<AppendSize> {
+        self.size
+    }
+
     fn run(self: Box<Self>, blocking: Blocking, partition: &Partition) {
         if self.is_abandoned() {
             return;
         }
-        let Self { work, result } = *self;
+        let Self { work, result, .. } = *self;
         let outcome = catch_unwind(AssertUnwindSafe(|| work(blocking, partition)));
         if let Some(result) = result {
             // Ignore a send error, which means that the caller has stopped waiting.
@@ -297,6 +329,20 @@ impl<'a> AppendTurn<'a> {
         partition.disk_work.queue(partition, &state);
         Ok((state, result, throttle_ms.max(disk.backlog().throttle_ms())))
     }
+}
+
+/// Returns the threads for the oldest queued job. Waiting for a truncation or a swap means waiting for its syncs.
+fn next_kind(state: &ReplicaState) -> WriteKind {
+    let size = state.writes.0.as_ref().and_then(|jobs| jobs.0.front()?.size());
+    if state.slot.is_rewriting() || size.is_some_and(|size| may_sync(state, &size)) {
+        WriteKind::Syncing
+    } else {
+        WriteKind::Buffered
+    }
+}
+
+pub(super) fn may_sync(state: &ReplicaState, size: &AppendSize) -> bool {
+    state.slot.log().is_some_and(|log| log.append_may_sync(size))
 }
 
 fn fits(state: &ReplicaState, size: &AppendSize) -> bool {

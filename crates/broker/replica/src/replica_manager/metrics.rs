@@ -22,6 +22,7 @@ impl Collect for ReplicaManager {
             (&PARTITIONS, self.table.partitions_count()),
             (&PRODUCER_IDS, self.producer_count()),
             (&FETCHERS, self.fetchers.count()),
+            (&FETCHED_QUEUED_BYTES, self.fetchers.queued_bytes()),
             (&RECONCILING, self.fetchers.reconciling_count()),
             (&MOVES, self.move_table.copies().len()),
             (&UNCLEANABLE, self.maintenance.cleaner.uncleanable_count()),
@@ -36,6 +37,13 @@ impl Collect for ReplicaManager {
             samples.push(Sample::count(metric, Vec::new(), count));
         }
         collect_replication(&self.isr, lag_max, samples);
+        for (reason, count) in self.fetchers.paused_counts() {
+            samples.push(Sample::count(
+                &PAUSED,
+                vec![("reason", reason.label().to_owned())],
+                count,
+            ));
+        }
         let cleaner = &self.maintenance.cleaner;
         for (metric, value) in [
             (&CLEANERS, cleaner.running_count()),
@@ -326,6 +334,8 @@ metrics! {
     QUEUED "klamm_replica_maintenance_partitions" None, "Partitions that a kind of background work has to visit";
     VISITS "klamm_replica_maintenance_visits_total" None, "Partition visits by background tasks and metrics collection";
     FETCHERS "klamm_replica_fetchers" None, "Number of replica fetcher tasks";
+    PAUSED "klamm_replica_fetcher_paused_partitions" None, "Followers that their fetcher currently leaves out of its fetches, by reason";
+    FETCHED_QUEUED_BYTES "klamm_replica_fetcher_queued_bytes" None, "Fetched records that wait in memory for a segment roll or a queued append";
     RECONCILING "klamm_replica_reconciling_partitions" None,
         "Followers that compare their compacted log with the leader's before they rejoin the ISR";
     MOVES "klamm_replica_moves" None, "Replicas that are being moved to another log directory";

@@ -180,9 +180,9 @@ impl ReplicaManager {
         self.maintenance.scrubber.damaged_count()
     }
 
-    /// Describes the set-aside records, in clauses whose subject is this broker.
+    /// Describes the set-aside records and the long pauses of followers, in clauses whose subject is this broker.
     pub fn storage_notes(&self) -> Vec<String> {
-        self.fetchers.set_aside.describe()
+        [self.fetchers.set_aside.describe(), self.fetchers.describe_pauses()].concat()
     }
 
     pub fn missing_segments(&self) -> Vec<klamm_client::MissingSegment> {

@@ -151,6 +151,11 @@ impl PartitionLog {
         matches!(must_roll, Ok(false)) && matches!(active.can_index(&self.dir, size.batches), Ok(true))
     }
 
+    /// Returns whether an append may sync. Unlike a roll, creating the files of an empty log does not. Makes no system call.
+    pub fn append_may_sync(&self, size: &AppendSize) -> bool {
+        !self.fits_active_segment(size) && (self.segments.active.size() > 0 || self.epochs.delays_next_append())
+    }
+
     /// Checks a batch, assigns its offsets, and appends it. The batch is changed in place.
     pub fn append_as_leader(&mut self, batch: &mut [u8], append: LeaderAppend) -> Result<AppendInfo> {
         let checked = self.batch_validator().check(batch, append.origin)?;
