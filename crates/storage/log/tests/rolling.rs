@@ -1,4 +1,4 @@
-//! Tests that an append which fits into the active segment neither rolls the log nor syncs.
+//! Tests that an append which fits into the active segment neither rolls the log nor syncs, and that a roll has little to sync.
 
 use std::path::Path;
 
@@ -49,5 +49,33 @@ fn an_append_that_fits_does_not_sync() {
             }
         }
         assert_eq!(log.segments().count(), 10);
+    }
+}
+
+#[test]
+fn a_segment_is_synced_a_few_times_as_its_roll_approaches() {
+    const MIB: u32 = 1 << 20;
+    // Each append has a quarter of a MiB and is 1 s newer than the previous one, so both limits end the segment at 16 MiB.
+    for (segment_bytes, segment_ms) in [(16 * MIB, i64::MAX), (1024 * MIB, 63_000)] {
+        let config = LogConfig {
+            segment_bytes,
+            segment_ms,
+            ..LogConfig::default()
+        };
+        let dir = Path::new("/logs/orders-0");
+        let (mut log, disk, _) = new_log(dir, NOW, config);
+        let mut synced_after = Vec::new();
+        for number in 1..=64 {
+            let mut batch = batches::keyless(NOW.plus_ms((number - 64) * 1000), &vec![7; MIB as usize / 4 - 100]);
+            log.append_from_client(&mut batch).unwrap();
+            while let Some(plan) = log.start_flush_sealed().unwrap() {
+                log.finish_flush(&plan, plan.run()).unwrap();
+            }
+            if disk.is_synced(&dir.join("00000000000000000000.log")).unwrap() {
+                synced_after.push(number);
+            }
+        }
+        assert_eq!((log.segments().count(), log.recovery_point().0), (1, 0));
+        assert_eq!(synced_after, [33, 49, 57, 62], "{segment_bytes} bytes");
     }
 }

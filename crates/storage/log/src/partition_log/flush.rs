@@ -5,8 +5,8 @@
 //! segment, and crash recovery reads little more than that segment.
 //!
 //! A recovered log is a prefix of what was written (decision 41), so a segment must never reach the disk before its predecessors.
-//! A roll therefore syncs the old segment's records and its directory entry before it creates the next segment. Writeback has
-//! usually written most of the records, and a disk thread syncs the directory when a segment is half full.
+//! A roll therefore syncs the old segment's records and its directory entry before it creates the next segment. Appends wait for
+//! that sync, so disk threads sync the directory when a segment is half full, and the records repeatedly as the roll approaches.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -76,6 +76,16 @@ impl FlushPlan {
             snapshots,
             has_topic_id,
         })
+    }
+
+    /// Adds the active segment if it is about to roll. The recovery point stays below it, because the roll would otherwise
+    /// have to sync the indexes too.
+    fn with_early_sync(mut self, log: &mut PartitionLog) -> Result<Self> {
+        if log.segments.active.needs_early_sync(&log.config) {
+            self.files.extend(log.segments.active.handle(&log.dir)?);
+            log.segments.active.start_early_sync();
+        }
+        Ok(self)
     }
 
     /// Performs the syncs.
@@ -212,10 +222,13 @@ impl PartitionLog {
             let is_half_full = self.segments.active.size() > self.config.segment_bytes / 2;
             is_half_full && !self.flush_state.is_dir_synced()
         };
-        self.recovery_point() < self.segments.active_base_offset() || next_roll_would_sync()
+        self.recovery_point() < self.segments.active_base_offset()
+            || next_roll_would_sync()
+            || self.segments.active.needs_early_sync(&self.config)
     }
 
-    /// Returns the syncs for the oldest unflushed sealed segments. Repeat until it returns `None`.
+    /// Returns the syncs for the oldest unflushed sealed segments, and for an active segment that is about to roll. Repeat
+    /// until it returns `None`.
     pub fn start_flush_sealed(&mut self) -> Result<Option<FlushPlan>> {
         if self.health.is_failed() || !self.needs_flush() {
             return Ok(None);
@@ -223,7 +236,7 @@ impl PartitionLog {
         let first = self.segments.first_index_from(self.recovery_point());
         let end = self.segments.sealed().len().min(first + FLUSH_SEGMENTS_MAX);
         let up_to = self.segments.base_offset(end).unwrap_or(self.recovery_point());
-        let result = FlushPlan::prepare(self, first..end, up_to);
+        let result = FlushPlan::prepare(self, first..end, up_to).and_then(|plan| plan.with_early_sync(self));
         self.health.fail_on_disk_error(result).map(Some)
     }
 
