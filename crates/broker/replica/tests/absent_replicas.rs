@@ -227,6 +227,28 @@ fn a_follower_keeps_the_records_of_a_segment_that_the_leader_has_lost_but_no_sup
 }
 
 #[test]
+fn a_follower_of_an_uncompacted_topic_keeps_all_records_that_the_leader_has_lost() {
+    sim::run(6, |simulation| async move {
+        let mut cluster = Cluster::new(&simulation, 2, PROPERTIES).await;
+        cluster.set_config("internal.segment.bytes", "300").await;
+        write_filler(&cluster, 12).await;
+        let follower = cluster.kill(2);
+        cluster.elect(1, &[1]).await;
+        write_filler(&cluster, 12).await;
+        let leader = cluster.kill(1);
+        for offset in [4, 16] {
+            let path = directory(0).join(format!("orders-0/{offset:020}.log"));
+            leader.disk.remove_file(&path).unwrap();
+        }
+        cluster.restart(1, leader).await;
+        cluster.elect(1, &[1]).await;
+        cluster.restart(2, follower).await;
+        time::sleep(Duration::from_secs(10)).await;
+        assert_eq!(kept_batches(&cluster.brokers[&2].host, ".reconciled.log"), [4, 5, 6, 7]);
+    });
+}
+
+#[test]
 fn a_sole_in_sync_leader_repairs_a_segment_from_a_reconciling_follower() {
     sim::run(6, |simulation| async move {
         let mut cluster = Cluster::new(&simulation, 2, &format!("{PROPERTIES}klamm.scrub.interval.ms=1000\n")).await;

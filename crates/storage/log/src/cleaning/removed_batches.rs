@@ -111,6 +111,14 @@ impl RemovedBatchReview {
         }
     }
 
+    /// Returns a review that is already finished, and has found no batch obsolete.
+    pub(crate) fn keeping_all(dir: &PartitionDir, files: Vec<PathBuf>) -> Self {
+        Self {
+            kept: files,
+            ..Self::new(dir, Vec::new(), Vec::new(), &[])
+        }
+    }
+
     /// Returns the files that still have records.
     pub fn kept_files(&self) -> &[PathBuf] {
         &self.kept

@@ -210,6 +210,11 @@ impl PartitionLog {
         self.cleaned_to = offset;
     }
 
+    /// Records that the log has gaps from another replica's compaction, so that they do not count as lost segments.
+    pub(super) fn record_foreign_compaction(&mut self) {
+        self.cleaned_to.get_or_insert(Offset::ZERO);
+    }
+
     /// Records that a cleaning round finished at `cleaned_to`.
     pub fn finish_cleaning(&mut self, cleaning: &CleaningRound, cleaned_to: Offset) {
         if cleaning.truncations() == self.segments.truncations() {

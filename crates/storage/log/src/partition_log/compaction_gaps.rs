@@ -27,10 +27,10 @@ impl CompactionGaps {
         log.compaction_gaps.as_deref().copied()
     }
 
-    /// Returns whether `log` has records that a missed tombstone or marker could refer to.
+    /// Returns whether `log` has records that a missed tombstone or marker could refer to. The log's `cleanup.policy` does not
+    /// matter, because the topic may have been compacted under a policy that this replica has not seen.
     pub fn can_affect(log: &PartitionLog) -> bool {
-        let is_compacted = log.config.is_compact || log.cleaned_to.is_some();
-        (is_compacted || log.producers.first_undecided_offset().is_some()) && !log.is_empty()
+        !log.is_empty()
     }
 
     /// Returns whether the batches may lack a record at any offset from `next` to their end. The old message formats have

@@ -193,7 +193,9 @@ impl PartitionLog {
         self.flush_state.record_dir_change();
         // A follower may roll to an offset beyond its log end offset when the leader's offsets have a gap. The gap counts
         // as replicated even if the following append fails.
-        self.log_end_offset = base_offset;
+        if std::mem::replace(&mut self.log_end_offset, base_offset) < base_offset {
+            self.record_foreign_compaction();
+        }
         // The new segment's files and the snapshot are synced with the next flush.
         self.producers.set_end_offset(base_offset);
         self.segments.write_transaction_checksums(&self.dir)?;

@@ -71,6 +71,7 @@ impl Reconciliation {
         if log.segments.active_base_offset() < end {
             log.roll()?;
         }
+        log.record_foreign_compaction();
         let sealed = log.segments.sealed();
         let segments = sealed.iter().filter(|segment| segment.base_offset() < end);
         Ok(Self {
@@ -240,6 +241,10 @@ impl Reconciliation {
         let files = RemovedBatchReview::find_files(&log.dir)?;
         if files.is_empty() {
             return Ok(None);
+        }
+        if !log.config.is_compact && log.cleaned_to.is_none_or(|to| to == Offset::ZERO) {
+            // Only compaction makes a record obsolete for having no key or a later value. The leader may have lost a segment.
+            return Ok(Some(RemovedBatchReview::keeping_all(&log.dir, files)));
         }
         log.roll()?;
         let aborted = log
