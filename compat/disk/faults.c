@@ -3,6 +3,7 @@
 // Runs a program on a disk that can be made slow, hung, full or broken while it runs. The file CONTROL says so, in one line:
 //
 //     slow PATH     every operation takes two seconds
+//     syncs PATH N  fsync and fdatasync take N milliseconds longer
 //     hung PATH     no operation returns until the fault ends
 //     full PATH     what needs room fails with ENOSPC
 //     broken PATH   every operation fails with EIO
@@ -46,7 +47,7 @@
 #define DELAYED_MAX 4096
 #define ARRAY_LEN(array) (sizeof(array) / sizeof((array)[0]))
 
-enum fault { SOUND, SLOW, HUNG, FULL, BROKEN };
+enum fault { SOUND, SLOW, SLOW_SYNCS, HUNG, FULL, BROKEN };
 
 // Which argument names the file.
 enum names { BY_FD, BY_PATH, BY_FD_AND_PATH };
@@ -91,6 +92,7 @@ static const struct operation OPERATIONS[] = {
 struct order {
 	enum fault fault;
 	char path[4096];
+	long delay_ms;
 	long read_at;
 };
 
@@ -125,8 +127,13 @@ static void read_order(const char *control, struct order *order)
 	order->fault = SOUND;
 	FILE *file = fopen(control, "re");
 	char word[16];
-	if (file && fscanf(file, "%15s %4095s", word, order->path) == 2)
-		order->fault = !strcmp(word, "slow") ? SLOW : !strcmp(word, "hung") ? HUNG : !strcmp(word, "full") ? FULL : BROKEN;
+	order->delay_ms = SLOW_MS;
+	if (file && fscanf(file, "%15s %4095s %ld", word, order->path, &order->delay_ms) >= 2)
+		order->fault = !strcmp(word, "slow")    ? SLOW
+		               : !strcmp(word, "syncs") ? SLOW_SYNCS
+		               : !strcmp(word, "hung")  ? HUNG
+		               : !strcmp(word, "full")  ? FULL
+		                                        : BROKEN;
 	if (file)
 		fclose(file);
 }
@@ -179,6 +186,8 @@ static enum fault fault_of(const struct seccomp_notif *call, const struct order 
 {
 	if (order->fault == SOUND)
 		return SOUND;
+	if (order->fault == SLOW_SYNCS && call->data.nr != SYS_fsync && call->data.nr != SYS_fdatasync)
+		return SOUND;
 	size_t at = 0;
 	while (at < ARRAY_LEN(OPERATIONS) && OPERATIONS[at].number != call->data.nr)
 		at++;
@@ -229,10 +238,10 @@ static void supervise(int calls, const char *control)
 			continue; // killed between poll and here
 		read_order(control, &order);
 		enum fault fault = fault_of(&call, &order);
-		if ((fault == SLOW || fault == HUNG) && delayed.count < DELAYED_MAX) {
+		if ((fault == SLOW || fault == SLOW_SYNCS || fault == HUNG) && delayed.count < DELAYED_MAX) {
 			size_t last = (delayed.first + delayed.count++) % DELAYED_MAX;
 			delayed.calls[last].id = call.id;
-			delayed.calls[last].due = now_ms() + (fault == SLOW ? SLOW_MS : CONTROL_MS);
+			delayed.calls[last].due = now_ms() + (fault == HUNG ? CONTROL_MS : order.delay_ms);
 		} else {
 			answer(calls, call.id, fault == FULL ? ENOSPC : fault == BROKEN ? EIO : 0);
 		}

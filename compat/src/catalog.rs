@@ -273,6 +273,7 @@ pub(crate) const CASES: &[Case] = &[
     klamm("mixed-hang", &[ApacheKafka], replication::mixed_disk_hangs),
     klamm("network-faults", &[FranzGo], replication::network_faults),
     klamm("disk-faults", &[FranzGo], replication::disk_faults),
+    klamm("slow-rolls", &[], replication::slow_rolls),
     klamm("gray-failures", &[Tool::Nftables], experiments::gray_failures),
     klamm("history-klamm", &[Tool::Nftables, JavaClients], experiments::history),
     klamm(

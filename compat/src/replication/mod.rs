@@ -25,7 +25,7 @@ mod tiered_replacement;
 mod unflushed_tails;
 mod zookeeper_migration;
 
-pub(crate) use faults::{disk_faults, disk_hangs, mixed_disk_hangs, network_faults, network_faults_inside};
+pub(crate) use faults::{disk_faults, disk_hangs, mixed_disk_hangs, network_faults, network_faults_inside, slow_rolls};
 pub(crate) use kills::{check as kills, copies, freezes, queue};
 pub(crate) use mixed_log_comparison::check as mixed_log_comparison;
 pub(crate) use mixed_replicas::check as mixed_replicas;

@@ -16,6 +16,7 @@ mod dead_letters;
 mod dev_cluster;
 mod documentation;
 mod dynamic_listeners;
+mod followers;
 mod full_disk;
 mod getting_started;
 mod inter_node_security;

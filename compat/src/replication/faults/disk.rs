@@ -107,6 +107,12 @@ impl FaultInjector {
         node.with_launcher(&launcher.each_ref().map(String::as_str))
     }
 
+    /// Prolongs every sync of the files below `path`.
+    pub(super) fn delay_syncs(&self, path: &Path, delay: Duration) -> Result<()> {
+        let line = format!("syncs {} {}", path.canonicalize()?.display(), delay.as_millis());
+        Ok(fs::write(&self.control, line)?)
+    }
+
     pub(super) fn set_fault(&self, fault: &str, path: &Path) -> Result<()> {
         Ok(fs::write(&self.control, format!("{fault} {}", path.display()))?)
     }

@@ -6,6 +6,7 @@ mod disk;
 mod hung_disk;
 mod mixed_hang;
 mod network;
+mod slow_rolls;
 
 use std::path::Path;
 use std::thread;
@@ -20,6 +21,7 @@ pub(crate) use disk::check as disk_faults;
 pub(crate) use hung_disk::check as disk_hangs;
 pub(crate) use mixed_hang::check as mixed_disk_hangs;
 pub(crate) use network::{check as network_faults, check_inside as network_faults_inside};
+pub(crate) use slow_rolls::check as slow_rolls;
 
 const FAULT_DURATION: Duration = Duration::from_secs(25);
 const SHORT_FAULT_DURATION: Duration = Duration::from_secs(8);
