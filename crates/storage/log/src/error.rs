@@ -120,7 +120,7 @@ impl LogError {
         }
     }
 
-    /// Returns whether a file was not found. A search that runs without the log lock can race with segment deletion.
+    /// Returns whether a file was not found. A search that runs without borrowing the log can race with segment deletion.
     pub fn is_missing_file(&self) -> bool {
         matches!(self, Self::Disk { source, .. } if source.kind() == io::ErrorKind::NotFound)
     }

@@ -89,7 +89,7 @@ pub struct LeaderEpochs {
 #[derive(Debug, Default)]
 struct WrittenVersion(Mutex<u64>);
 
-/// A checkpoint write that runs without the log lock.
+/// A checkpoint write that runs without borrowing the log.
 #[derive(Debug)]
 pub(crate) struct EpochsWrite {
     written: Arc<WrittenVersion>,

@@ -6,7 +6,7 @@
 //! <base offset>.timeindex  timestamp → offset
 //! <base offset>.txnindex   aborted transactions, if any
 //! ```
-//! A sealed segment is immutable and shared with readers, which search it without the log lock. The active segment is
+//! A sealed segment is immutable and shared with readers, which search it without borrowing the log. The active segment is
 //! owned by [`ActiveSegment`](crate::active_segment::ActiveSegment), which appends to it. Bytes after `size` are not
 //! part of the log. Files are opened lazily.
 
@@ -282,7 +282,7 @@ impl Segment {
         })
     }
 
-    /// Returns a copy for offset lookups without the log lock, which is valid until the segment is truncated. Its time
+    /// Returns a copy for offset lookups without borrowing the log, which is valid until the segment is truncated. Its time
     /// index and transaction index are empty.
     pub(crate) fn snapshot(&self, dir: &PartitionDir) -> Result<Self> {
         Ok(Self {

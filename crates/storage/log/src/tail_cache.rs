@@ -67,7 +67,7 @@ impl TailCache {
         self.hits.iter().map(|hits| hits.load(Ordering::Relaxed)).sum()
     }
 
-    /// Frees the buffers that no client has read since the last call, and shrinks the others. Takes no log's lock.
+    /// Frees the buffers that no client has read since the last call, and shrinks the others. Borrows no log.
     pub fn release_unused(&self) {
         let mut tails = std::mem::take(&mut *lock(&self.enabled));
         tails.retain(|tail| tail.upgrade().is_some_and(|tail| tail.release_unused()));

@@ -1,4 +1,4 @@
-//! Tests the operations that run without the log lock: read searches, batch validation, renames and syncs. Each test
+//! Tests the operations that run without borrowing the log: read searches, batch validation, renames and syncs. Each test
 //! prepares an operation, changes the log, and then runs the operation.
 
 use std::path::Path;

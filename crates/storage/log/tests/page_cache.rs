@@ -85,7 +85,7 @@ fn an_evicted_active_segment_is_searched_without_the_log() {
                 .all(|path| path.extension().unwrap() != extension)
         );
         let ReadStart::Search(search) = start else {
-            panic!("the search ran under the log lock");
+            panic!("the search ran while the log was borrowed");
         };
         append(&mut log, 1);
         let region = search.run().unwrap().unwrap().region.unwrap();

@@ -1,4 +1,4 @@
-//! Tests that a read locates its upper limit without the log lock.
+//! Tests that a read locates its upper limit without borrowing the log.
 
 use std::path::Path;
 
@@ -32,9 +32,9 @@ fn an_uncached_read_limit_is_located_by_the_search() {
 
     disk.count_reads();
     let start = reader.start_read(Offset(10), u32::MAX, upper, true).unwrap();
-    assert!(disk.take_reads().is_empty(), "a file was read under the log lock");
+    assert!(disk.take_reads().is_empty(), "a file was read while the log was borrowed");
     let ReadStart::Search(search) = start else {
-        panic!("the search ran under the log lock");
+        panic!("the search ran while the log was borrowed");
     };
     let region = search.run().unwrap().unwrap().region.unwrap();
     assert_eq!(region.position, 10 * batch_bytes);

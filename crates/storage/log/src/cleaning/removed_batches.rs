@@ -29,7 +29,7 @@ pub(crate) struct RemovedBatchWriter {
     written: u64,
 }
 
-/// Deletes the removed batches of a log whose records are all obsolete. It runs without the log lock.
+/// Deletes the removed batches of a log whose records are all obsolete. It runs without borrowing the log.
 #[derive(Debug)]
 pub struct RemovedBatchReview {
     dir: PartitionDir,

@@ -1,5 +1,5 @@
 //! The append path: offset assignment, producer checks, segment roll, write and state updates. [`BatchValidator`] validates
-//! the batch contents beforehand, without the log lock.
+//! the batch contents beforehand, without borrowing the log.
 //!
 //! The offsets and the producer state change only after the write has succeeded, so a full disk leaves nothing to roll back.
 
@@ -118,7 +118,7 @@ impl PreparedAppend<'_> {
 }
 
 impl PartitionLog {
-    /// Returns a validator that checks batches for this log without the log lock.
+    /// Returns a validator that checks batches for this log without borrowing the log.
     pub fn batch_validator(&self) -> Arc<BatchValidator> {
         let validator = self.batch_validator.get_or_init(|| {
             let partition = self.topic_partition.clone();

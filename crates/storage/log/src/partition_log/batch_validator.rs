@@ -1,4 +1,4 @@
-//! Validates batches without the log lock: verifies the checksum, inspects compressed records, and recompresses them if
+//! Validates batches without borrowing the log: verifies the checksum, inspects compressed records, and recompresses them if
 //! the topic requires another codec. The log only has to assign offsets afterwards.
 
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use super::append::AppendOrigin;
 use crate::error::{LogError, Result};
 use crate::log_config::LogConfig;
 
-/// A snapshot of one log's validation rules, usable without the log lock. After a topic configuration change, callers must
+/// A snapshot of one log's validation rules, usable without borrowing the log. After a topic configuration change, callers must
 /// get a new validator from the log.
 #[derive(Debug)]
 pub struct BatchValidator {

@@ -1,6 +1,6 @@
 //! Deletion of old records (time and size retention, DeleteRecords) and of the whole log.
 //!
-//! Retention holds the log lock only to select segments. [`super::pending_deletions`] renames and removes their files.
+//! Retention borrows the log only to select segments. [`super::pending_deletions`] renames and removes their files.
 
 use klamm_io::Monotonic;
 use klamm_types::{Offset, Uuid};
@@ -98,7 +98,7 @@ impl PartitionLog {
         self.deletions.next_removal()
     }
 
-    /// Takes the files whose delay has passed, so that the caller can do the slow removal without the log lock.
+    /// Takes the files whose delay has passed, so that the caller can do the slow removal without borrowing the log.
     pub fn take_due_files(&mut self) -> DueFiles {
         self.deletions.take_due_files(&self.dir, self.dir.env.clock.monotonic())
     }

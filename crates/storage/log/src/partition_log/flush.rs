@@ -22,7 +22,7 @@ use crate::error::{DiskContext, LogError, Result};
 use crate::leader_epochs::EpochsWrite;
 use crate::partition_dir::PartitionDir;
 
-/// The syncs that make a log durable up to an offset. They can be slow, so they run without the log lock.
+/// The syncs that make a log durable up to an offset. They can be slow, so they run without borrowing the log.
 /// [`PartitionLog::finish_flush`] then advances the recovery point.
 #[derive(Debug)]
 pub struct FlushPlan {

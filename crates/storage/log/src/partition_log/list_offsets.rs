@@ -43,7 +43,7 @@ impl LogReader<'_> {
 
     /// Starts a lookup of the first record at or after `timestamp`, or of the first record with the largest timestamp
     /// if `timestamp` is `None` (KIP-734). Records below the log start offset are ignored. The slow part, reading records,
-    /// runs without the log lock.
+    /// runs without borrowing the log.
     pub fn start_time_lookup(&self, timestamp: Option<Timestamp>) -> Result<TimeLookup> {
         let segment = &self.segments.active;
         let active = match segment.size() {

@@ -3,7 +3,7 @@
 //! The files of a deleted segment are first renamed to `.deleted`, and removed after `file.delete.delay.ms`. A reader that
 //! has not opened a file yet no longer finds it, and a reader that already has the file open can finish.
 //!
-//! Retention renames the files without the log lock, concurrently with appends. A log could reuse the file names after a
+//! Retention renames the files without borrowing the log, concurrently with appends. A log could reuse the file names after a
 //! truncation, so truncation completes the pending renames first.
 
 use std::collections::VecDeque;
@@ -31,7 +31,7 @@ pub(super) struct PendingDeletions {
 
 initial_value!(PendingDeletions, PendingDeletions::default());
 
-/// The renames that remain after [`PartitionLog::start_retention`]. They run without the log lock, and
+/// The renames that remain after [`PartitionLog::start_retention`]. They run without borrowing the log, and
 /// [`PartitionLog::finish_retention`] then schedules the files for removal.
 ///
 /// [`PartitionLog::start_retention`]: super::PartitionLog::start_retention
@@ -223,7 +223,7 @@ impl RenameQueue {
         mem::take(&mut self.lock().renamed)
     }
 
-    /// Returns whether renames may be pending. Never blocks on I/O, because the caller holds the log lock.
+    /// Returns whether renames may be pending. Never blocks on I/O, because the caller may hold its partition's mutex.
     fn has_pending(&self) -> bool {
         match self.0.try_lock() {
             Ok(progress) => !progress.waiting.is_empty(),

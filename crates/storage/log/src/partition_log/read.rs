@@ -61,14 +61,14 @@ struct ReadRequest {
     now: Timestamp,
 }
 
-/// The first step of a read: either the result for a recent batch, or a search to run without the log lock.
+/// The first step of a read: either the result for a recent batch, or a search to run without borrowing the log.
 #[derive(Debug)]
 pub enum ReadStart {
     Found(ReadInfo),
     Search(ReadSearch),
 }
 
-/// A search of sealed segments, or of a snapshot of the active segment. It runs without the log lock, because it may
+/// A search of sealed segments, or of a snapshot of the active segment. It runs without borrowing the log, because it may
 /// have to read or rebuild indexes.
 #[derive(Debug)]
 pub struct ReadSearch {
@@ -182,7 +182,7 @@ impl PartitionLog {
 }
 
 impl LogReader<'_> {
-    /// Like [`PartitionLog::read`], but returns any search of files for the caller to run without the log lock.
+    /// Like [`PartitionLog::read`], but returns any search of files for the caller to run without borrowing the log.
     pub fn start_read(
         &self,
         from: Offset,

@@ -23,7 +23,7 @@ use crate::log_config::LogConfig;
 use crate::partition_dir::PartitionDir;
 use crate::segment::Segment;
 
-/// One comparison of a log with the leader's. It runs without the log lock, and must not overlap a compaction or a repair.
+/// One comparison of a log with the leader's. It runs without borrowing the log, and must not overlap a compaction or a repair.
 #[derive(Debug)]
 pub struct Reconciliation {
     dir: PartitionDir,

@@ -1,4 +1,4 @@
-//! Provides the producer state at the end of a sealed segment, without the log lock.
+//! Provides the producer state at the end of a sealed segment, without borrowing the log.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ pub struct SnapshotSync {
     synced_count: usize,
 }
 
-/// The replacement for a missing or corrupt snapshot. It is written under the log lock, so that it cannot outlive a truncation.
+/// The replacement for a missing or corrupt snapshot. It is written while the log is borrowed, so that it cannot outlive a truncation.
 #[derive(Debug)]
 pub struct RebuiltSnapshot {
     segment: Arc<Segment>,

@@ -66,7 +66,7 @@ impl SnapshotReplay {
         Ok(())
     }
 
-    /// Replays the sealed segments without the log lock. Blocks on disk I/O.
+    /// Replays the sealed segments without borrowing the log. Blocks on disk I/O.
     pub fn add_sealed_segments(&mut self) -> Result<()> {
         for segment in self.view.sealed.iter() {
             self.rebuilt

@@ -1,4 +1,4 @@
-//! Copies the batches that a truncation is about to remove, without the log lock (decision 41).
+//! Copies the batches that a truncation is about to remove, without borrowing the log (decision 41).
 
 use std::ops::Range;
 use std::path::Path;

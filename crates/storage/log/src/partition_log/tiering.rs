@@ -21,7 +21,7 @@ use crate::removal::TruncationReason;
 use crate::segment::Segment;
 use crate::transaction_index::{self, AbortedTxn};
 
-/// A snapshot of a log's offsets and segments, for use without the log lock.
+/// A snapshot of a log's offsets and segments, for use without borrowing the log.
 #[derive(Clone, Debug)]
 pub struct LogView {
     pub config: Arc<LogConfig>,
@@ -50,7 +50,7 @@ pub struct SegmentTotals {
     pub bytes: u64,
 }
 
-/// The aborted transactions of the local segments, for a search without the log lock.
+/// The aborted transactions of the local segments, for a search without borrowing the log.
 #[derive(Debug)]
 pub struct LocalTransactions {
     pub local_start_offset: Offset,

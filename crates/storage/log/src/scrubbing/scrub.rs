@@ -1,4 +1,4 @@
-//! Verifies one segment without holding the log lock. Of the active segment, only the batches that are already written are read.
+//! Verifies one segment without borrowing the log. Of the active segment, only the batches that are already written are read.
 
 use std::sync::Arc;
 
