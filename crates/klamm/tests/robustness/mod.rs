@@ -10,10 +10,10 @@ mod crashed_members;
 mod file_descriptors;
 mod misbehaving_clients;
 mod node;
-#[cfg(target_os = "linux")]
-mod restricted_hosts;
 mod producer_limit;
 mod quota_tables;
 mod request_checks;
 mod response_memory;
+#[cfg(target_os = "linux")]
+mod restricted_hosts;
 mod write_failures;

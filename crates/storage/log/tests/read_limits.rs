@@ -32,7 +32,10 @@ fn an_uncached_read_limit_is_located_by_the_search() {
 
     disk.count_reads();
     let start = reader.start_read(Offset(10), u32::MAX, upper, true).unwrap();
-    assert!(disk.take_reads().is_empty(), "a file was read while the log was borrowed");
+    assert!(
+        disk.take_reads().is_empty(),
+        "a file was read while the log was borrowed"
+    );
     let ReadStart::Search(search) = start else {
         panic!("the search ran while the log was borrowed");
     };
