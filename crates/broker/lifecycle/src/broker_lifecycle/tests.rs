@@ -418,10 +418,19 @@ fn controlled_shutdown_waits_until_the_broker_leads_no_partition() {
 fn a_broker_with_stale_metadata_requests_to_be_fenced() {
     sim::run(13, |simulation| async move {
         let (fixture, _hosts) = Fixture::start_unfenced(&simulation).await;
-        for (since, expected) in [(Some(fixture.io.clock.monotonic()), true), (None, false)] {
-            fixture.quorum.send_modify(|status| status.disk_blocked_since = since);
-            // Wait for at least one session timeout plus one heartbeat interval.
-            time::sleep(Duration::from_secs(13)).await;
+        // Without consent to early failover, a full disk gets a session timeout, and a stalled one 30 s.
+        for (is_blocked, is_full, seconds, expected) in [
+            (true, true, 13, true),
+            (false, false, 13, false),
+            (true, false, 28, false),
+            (true, false, 34, true),
+            (false, false, 13, false),
+        ] {
+            fixture.quorum.send_modify(|status| {
+                status.disk_blocked_since = is_blocked.then(|| fixture.io.clock.monotonic());
+                status.has_disk_shortage = is_full;
+            });
+            time::sleep(Duration::from_secs(seconds)).await;
             let mut script = fixture.script.lock();
             let wants_fence = script.heartbeats.last().map(|request| request.want_fence);
             assert_eq!(wants_fence, Some(expected));
@@ -431,7 +440,7 @@ fn a_broker_with_stale_metadata_requests_to_be_fenced() {
                     .session
                     .follower_silence_threshold(fixture.io.clock.monotonic())
                     .is_some(),
-                expected
+                is_blocked
             );
             // The broker resigns its leaderships each time a response reports that it is fenced.
             assert_eq!(std::mem::take(&mut script.resignations) > 0, expected);
