@@ -162,6 +162,7 @@ pub(super) const SECURITY: &[Setting] = &[
     ("ssl.keystore.location", "/missing"),
     ("ssl.keystore.password", "example"),
     ("ssl.keystore.type", "PEM"),
+    ("ssl.max.net.write.buffer.bytes", "1048576"),
     ("ssl.protocol", "TLSv1.2"),
     ("ssl.provider", "SunJSSE"),
     ("ssl.secure.random.implementation", "SHA1PRNG"),
