@@ -6,9 +6,9 @@ use std::thread;
 
 use klamm_io::RealDisk;
 use klamm_log::MetaProperties;
-use klamm_testkit::{PipedNode, output};
+use klamm_testkit::{CLUSTER_ID, PipedNode, output};
 
-use crate::process::{klamm, reserve_port_pairs, start_node};
+use crate::process::{klamm, reserve_port_pairs, start_node, tool_command};
 
 pub(crate) fn stored_id(data: &Path) -> String {
     MetaProperties::read(&RealDisk, data).unwrap().unwrap().cluster_id
@@ -156,6 +156,37 @@ fn a_profile_rejects_the_next_container_on_its_port() {
 #[test]
 fn containers_agree_on_a_new_id_and_keep_it() {
     Deployment::new(3).check_ids(Deployment::start_container);
+}
+
+#[test]
+fn empty_voters_take_the_id_of_a_formatted_one_without_a_quorum() {
+    let deployment = Deployment::new(3);
+    let start = |deployment: &Deployment, id: u16| {
+        let mut container = deployment.container(id);
+        PipedNode::start(container.envs((id == 0).then_some(("CLUSTER_ID", CLUSTER_ID))))
+    };
+    assert_eq!(deployment.start(&[0, 1, 2], start).1, CLUSTER_ID);
+}
+
+#[test]
+fn a_broker_needs_only_cluster_action_to_request_the_id() {
+    let deployment = Deployment::new(1);
+    let properties = format!(
+        "controller.quorum.voters={}\nauthorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
+         super.users=User:ANONYMOUS\nallow.everyone.if.no.acl.found=true\n",
+        deployment.list(1, 1)
+    );
+    let start = |id: u16, extra: &str| {
+        let file = deployment.configure(id, &format!("{properties}{extra}"));
+        PipedNode::start(klamm().args(["container", "start", "--mounted"]).arg(file))
+    };
+    // The controller listener authenticates every node as `n`, who must be a super user to found the quorum.
+    let founder = start(0, "super.users=User:ANONYMOUS;User:n");
+    let acl = "--add --allow-principal User:n --operation ClusterAction --cluster";
+    output(&mut tool_command(&deployment.address(0, 0), &format!("acls {acl}")));
+    founder.stop_cleanly();
+    let _nodes = [start(0, ""), start(1, "")];
+    assert_eq!(stored_id(&deployment.data(1)), stored_id(&deployment.data(0)));
 }
 
 #[test]

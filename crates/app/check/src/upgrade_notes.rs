@@ -23,6 +23,16 @@ struct Note {
 
 /// Reports the applicable changes. `config` includes a broker's dynamic configs.
 pub(super) fn check(config: &NodeConfig, settings: &StoredSettings, report: &mut Report) {
+    if config.properties().contains(LEGACY_SUBJECT_ACLS) {
+        report.remove_warnings(&format!("The configuration '{LEGACY_SUBJECT_ACLS}'"));
+        let remedy =
+            "Grant Delete and AlterConfigs to the users that delete or configure subjects, and remove the setting.";
+        report.warning(
+            Area::UpgradeNotes,
+            format!("{LEGACY_SUBJECT_ACLS} was removed."),
+            Some(remedy),
+        );
+    }
     let Some(version) = metadata_version(settings) else {
         return;
     };
@@ -207,6 +217,7 @@ const REMOVED_KEYS: [(&str, &str); 8] = [
     ("metrics.jmx.blacklist", JMX_REMEDY),
     ("metrics.jmx.whitelist", JMX_REMEDY),
 ];
+const LEGACY_SUBJECT_ACLS: &str = "klamm.schema.registry.legacy.acls";
 const JMX_REMEDY: &str = "Remove it, and read the metrics from klamm.metrics.listeners.";
 
 #[cfg(test)]

@@ -4,8 +4,8 @@
 //! a controller reports, and the voter with the lowest ID generates a random ID once the other voters report that they are
 //! unformatted.
 //!
-//! A controller responds to DescribeCluster only after the quorum has formed. Until an unformatted voter has its ID, it
-//! therefore serves its controller port itself, with this exchange:
+//! A formatted controller reports the ID in DescribeCluster, even without a quorum. Until an unformatted voter has its ID, it
+//! serves its controller port itself, with this exchange:
 //! ```text
 //! voter:  unformatted NODE_ID [CLUSTER_ID]   only to a silent caller; every Kafka and TLS client sends first
 //! caller: NODE_ID                            only if it has received a cluster ID
@@ -92,6 +92,7 @@ async fn agree(io: &Io, config: &NodeConfig) -> anyhow::Result<String> {
         io,
         config,
         connection: ConnectionConfig {
+            client_id: "klamm-formatting".to_owned(),
             connect_timeout: TIMEOUT,
             security: security.client(listener_name),
             ..ConnectionConfig::default()
@@ -141,7 +142,7 @@ impl Agreement<'_> {
                     Report::ClusterId(cluster_id) => return cluster_id,
                     Report::Unformatted => {}
                     Report::Absent(reason) | Report::Unknown(reason) => {
-                        obstacles.push(format!(" {address}: {reason}."))
+                        obstacles.push(format!(" {address}: {}.", reason.trim_end_matches('.')))
                     }
                 }
             }
@@ -154,7 +155,7 @@ impl Agreement<'_> {
             if logged.as_ref() != Some(&obstacles) {
                 print_progress(&format!(
                     "CLUSTER_ID is not set, so this node waits for the controllers' ID. Start all voters, or set CLUSTER_ID on \
-                     every node.{}",
+                     every node. If a node is formatted already, use the cluster.id in its meta.properties.{}",
                     obstacles.concat()
                 ));
                 logged = Some(obstacles);
@@ -209,7 +210,9 @@ impl Agreement<'_> {
             ..DescribeClusterRequest::default()
         };
         let response = connection.send(&request).await?;
-        ClientError::check(response.error_code, response.error_message.as_deref())?;
+        if response.cluster_id.is_empty() {
+            ClientError::check(response.error_code, response.error_message.as_deref())?;
+        }
         Ok(response.cluster_id)
     }
 

@@ -19,7 +19,7 @@ pub fn restrict_metadata_access(disk: &dyn Disk, dir: &Path) {
             Err(error) if error.kind() != ErrorKind::NotFound => tracing::warn!(
                 path = %path.display(),
                 %error,
-                "cannot deny other users the access to the metadata, which holds passwords; run chmod o= on it as its owner"
+                "cannot restrict the permissions of the metadata, which holds passwords; run chmod o= on it as its owner"
             ),
             _ => {}
         }

@@ -92,6 +92,10 @@ pub(super) async fn create(
     let id = tested.map_err(|failure| {
         failure!("The profile was not saved, because its test failed: {}\nCheck the address, --tls or --ca FILE for TLS, and --user NAME for SASL.", printable(&failure.to_string()))
     })?;
+    test_registry(&target, terminal).await.map_err(|failure| {
+        let reason = printable(&failure.to_string()).to_string();
+        failure!("The profile was not saved, because its schema registry failed the test: {reason}\nCheck --registry, which needs a URL such as https://registry:8081.")
+    })?;
     target.properties.set(CLUSTER_ID_KEY, id);
     store.write(name, &target.properties)?;
     if args.no_select {
@@ -103,12 +107,15 @@ pub(super) async fn create(
 
 /// Connects to the cluster and to a specified registry, and returns the cluster ID.
 async fn test_connection(target: &ClusterTarget, terminal: &Terminal<'_>) -> Result<String, Failure> {
-    let session = Session::new(target.clone(), terminal)?;
-    let id = session.cluster_id().await?;
+    Session::new(target.clone(), terminal)?.cluster_id().await
+}
+
+async fn test_registry(target: &ClusterTarget, terminal: &Terminal<'_>) -> Result<(), Failure> {
     if target.properties.contains(URL_KEY) {
+        let session = Session::new(target.clone(), terminal)?;
         session.registry().await?.subjects().await?;
     }
-    Ok(id)
+    Ok(())
 }
 
 fn read_connection_properties(args: &CreateArgs, terminal: &mut Terminal<'_>) -> Result<Properties, Failure> {

@@ -43,7 +43,8 @@ impl InstallationId<'_> {
                 match query(io, **id, address).await {
                     Ok(Some(cluster_id)) if cluster_id.starts_with(self.prefix) => return cluster_id,
                     Ok(Some(other)) => obstacles.push(format!(
-                        "; node {id} belongs to the cluster {other}, which this release joins only with that clusterId"
+                        "; node {id} belongs to the cluster {other} (if that is this cluster, reinstall the chart with that \
+                         clusterId, and otherwise check DNS)"
                     )),
                     Ok(None) => {}
                     Err(reason) => obstacles.push(format!("; the state of node {id} is unknown: {reason}")),

@@ -23,6 +23,8 @@ pub(crate) enum NodeService {
     LagMetrics,
     /// Readiness checks, self-healing and the storage quota, which only describe the cluster.
     HealthChecks,
+    /// A node with empty directories, which requests the cluster ID from a controller.
+    Formatting,
 }
 
 /// The settings that determine the permissions of the services.
@@ -71,12 +73,13 @@ impl ServicePermissions {
         resource: Resource<'_>,
         image: &MetadataImage,
     ) -> bool {
-        use NodeService::{Balancer, LagMetrics, Mirror};
+        use NodeService::{Balancer, Formatting, LagMetrics, Mirror};
         use Operation::{Alter, AlterConfigs, Create, Describe, DescribeConfigs, Read, Write};
         use Resource::{Cluster, Group, Topic};
         match (service, operation, resource) {
             (_, Describe | DescribeConfigs, Cluster | Topic(_) | Group(_)) => true,
             (_, Create | Read | Write, Topic(name)) if self.own_topic(service) == Some(name) => true,
+            (Formatting, Alter, Cluster) => api == "DescribeCluster",
             (LagMetrics, Read, Topic(_)) => api == "Fetch",
             (Mirror, _, Topic(name)) if name == AUDIT_TOPIC || INTERNAL_TOPICS.contains(&name) => false,
             (Mirror, Create | Read | Alter | AlterConfigs, Topic(_))
@@ -98,7 +101,9 @@ impl ServicePermissions {
             NodeService::TieredStorage => Some("__remote_log_metadata"),
             NodeService::Audit => Some(AUDIT_TOPIC),
             NodeService::Mirror => Some(HISTORY_TOPIC),
-            NodeService::Balancer | NodeService::LagMetrics | NodeService::HealthChecks => None,
+            NodeService::Balancer | NodeService::LagMetrics | NodeService::HealthChecks | NodeService::Formatting => {
+                None
+            }
         }
     }
 
@@ -119,7 +124,7 @@ fn has_state(image: &MetadataImage, prefix: &str) -> bool {
 }
 
 /// A service with several connections appends their purpose to its client ID.
-const CLIENT_ID_PREFIXES: [(&str, NodeService); 10] = [
+const CLIENT_ID_PREFIXES: [(&str, NodeService); 11] = [
     ("klamm-schema-registry", NodeService::SchemaRegistry),
     ("klamm-remote-log-metadata", NodeService::TieredStorage),
     ("__remote_log_metadata_client", NodeService::TieredStorage),
@@ -128,6 +133,7 @@ const CLIENT_ID_PREFIXES: [(&str, NodeService); 10] = [
     ("klamm-mirror-", NodeService::Mirror),
     ("klamm-balancer", NodeService::Balancer),
     (LAG_CLIENT, NodeService::LagMetrics),
+    ("klamm-formatting", NodeService::Formatting),
     ("klamm-readiness", NodeService::HealthChecks),
     ("klamm-self-healing", NodeService::HealthChecks),
     ("klamm-storage-quota", NodeService::HealthChecks),

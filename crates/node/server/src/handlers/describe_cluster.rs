@@ -87,6 +87,8 @@ fn describe_controllers(
             error_message: Some(
                 "Direct-to-controller communication is not supported with the current MetadataVersion.".to_owned(),
             ),
+            // Unformatted voters need the ID before a quorum can form.
+            cluster_id: node.cluster_id.to_string(),
             ..Default::default()
         };
     }
