@@ -101,7 +101,7 @@ impl BrokerServer {
         blocked_threads::start_watchdog(shared, &replicas);
         let fetcher_threads = background.enter(|| start_replication(shared, &replicas, incarnation.id))?;
         let applied = start_applying_metadata(io, config, &replicas, updates.replicas, subscribers, background);
-        session.early_failover().start(io, quorum.watch(), applied.clone());
+        session.early_failover().start(io, applied.clone());
         let updates = updates.lifecycle;
         let lifecycle = membership::register_broker(shared, &replicas, incarnation, &addresses, updates, background);
         self_healing::start(shared, &replicas, &lifecycle, &threads, assignments);

@@ -99,12 +99,11 @@ impl BrokerSession {
     }
 
     pub fn leader_status(&self) -> LeaderStatus {
-        if !self.early_failover.may_acknowledge() {
-            LeaderStatus::Unconfirmed
-        } else if self.expires_at.load(Ordering::Relaxed) == RELINQUISHED {
-            LeaderStatus::Relinquished
-        } else {
-            LeaderStatus::Confirmed
+        match self.early_failover.leader_status() {
+            LeaderStatus::Confirmed if self.expires_at.load(Ordering::Relaxed) == RELINQUISHED => {
+                LeaderStatus::Relinquished
+            }
+            status => status,
         }
     }
 

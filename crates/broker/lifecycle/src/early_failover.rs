@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use klamm_healing::{Consent, FailoverConsent, TICK_INTERVAL};
+use klamm_healing::{Consent, ConsentResponse, FailoverConsent, TICK_INTERVAL};
 use klamm_io::{Io, TaskKind, time, watch};
 use klamm_quorum::{CombinedConsent, QuorumStatus};
+use klamm_replica::LeaderStatus;
 use klamm_types::Offset;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -24,6 +25,8 @@ struct Shared {
     has_new_write: AtomicBool,
     /// A copy of [`FailoverConsent::may_acknowledge`].
     may_acknowledge: AtomicBool,
+    /// A copy of [`FailoverConsent::is_ignored`].
+    is_ignored: AtomicBool,
     needs_heartbeat: Notify,
     has_confirmation: Notify,
     combined: CombinedConsent,
@@ -45,6 +48,7 @@ impl EarlyFailover {
             }),
             has_new_write: AtomicBool::new(false),
             may_acknowledge: AtomicBool::new(false),
+            is_ignored: AtomicBool::new(false),
             needs_heartbeat: Notify::new(),
             has_confirmation: Notify::new(),
             combined: quorum.combined_consent.clone(),
@@ -52,10 +56,10 @@ impl EarlyFailover {
     }
 
     /// Starts the task. `applied` is the offset of the last metadata record that the partitions reflect.
-    pub fn start(&self, io: &Io, quorum: watch::Receiver<QuorumStatus>, applied: watch::Receiver<Offset>) {
+    pub fn start(&self, io: &Io, applied: watch::Receiver<Offset>) {
         if let Some(shared) = &self.0 {
             let tasks = io.tasks.child("failover-consent");
-            tasks.spawn(TaskKind::IsrMaintenance, shared.clone().run(quorum, applied));
+            tasks.spawn(TaskKind::IsrMaintenance, shared.clone().run(applied));
         }
     }
 
@@ -78,10 +82,17 @@ impl EarlyFailover {
         (!state.consent.is_given()).then(|| state.writer.clone())
     }
 
-    /// See [`FailoverConsent::may_acknowledge`].
-    pub(crate) fn may_acknowledge(&self) -> bool {
-        let may_acknowledge = |shared: &Arc<Shared>| shared.may_acknowledge.load(Ordering::SeqCst);
-        self.0.as_ref().is_none_or(may_acknowledge)
+    pub(crate) fn leader_status(&self) -> LeaderStatus {
+        match &self.0 {
+            Some(shared) if !shared.may_acknowledge.load(Ordering::SeqCst) => {
+                if shared.is_ignored.load(Ordering::Relaxed) {
+                    LeaderStatus::Relinquished
+                } else {
+                    LeaderStatus::Unconfirmed
+                }
+            }
+            _ => LeaderStatus::Confirmed,
+        }
     }
 
     /// Completes when a withdrawal needs a heartbeat. It is cancellation-safe.
@@ -101,10 +112,10 @@ impl EarlyFailover {
         consent
     }
 
-    pub(crate) fn finish_heartbeat(&self, confirmation: Option<Offset>) {
+    pub(crate) fn finish_heartbeat(&self, response: ConsentResponse) {
         if let Some(shared) = &self.0 {
-            shared.update(|state| state.consent.finish_heartbeat(confirmation));
-            if confirmation.is_some() {
+            shared.update(|state| state.consent.finish_heartbeat(response));
+            if matches!(response, ConsentResponse::Confirmed(_)) {
                 shared.has_confirmation.notify_one();
             }
         }
@@ -112,8 +123,7 @@ impl EarlyFailover {
 }
 
 impl Shared {
-    async fn run(self: Arc<Self>, mut quorum: watch::Receiver<QuorumStatus>, mut applied: watch::Receiver<Offset>) {
-        let mut disconnected_at = quorum.borrow().disconnected_at;
+    async fn run(self: Arc<Self>, mut applied: watch::Receiver<Offset>) {
         let mut next_tick = pin!(time::sleep(TICK_INTERVAL));
         loop {
             let awaits_metadata = self.update(|state| {
@@ -122,12 +132,6 @@ impl Shared {
             });
             tokio::select! {
                 biased;
-                Ok(()) = quorum.changed() => {
-                    let latest = quorum.borrow_and_update().disconnected_at;
-                    if std::mem::replace(&mut disconnected_at, latest) != latest {
-                        self.update(|state| state.consent.on_disconnect());
-                    }
-                }
                 () = self.has_confirmation.notified() => {}
                 Ok(()) = applied.changed(), if awaits_metadata => {}
                 () = next_tick.as_mut() => {
@@ -154,6 +158,7 @@ impl Shared {
         let result = change(&mut state);
         self.may_acknowledge
             .store(state.consent.may_acknowledge(), Ordering::SeqCst);
+        self.is_ignored.store(state.consent.is_ignored(), Ordering::Relaxed);
         if state.consent.needs_heartbeat() && !needed_heartbeat {
             self.needs_heartbeat.notify_one();
         }

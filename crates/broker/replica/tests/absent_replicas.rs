@@ -244,7 +244,7 @@ fn a_follower_of_an_uncompacted_topic_keeps_all_records_that_the_leader_has_lost
         cluster.elect(1, &[1]).await;
         cluster.restart(2, follower).await;
         time::sleep(Duration::from_secs(10)).await;
-        assert_eq!(kept_batches(&cluster.brokers[&2].host, ".reconciled.log"), [4, 5, 6, 7]);
+        assert_eq!(kept_batches(&cluster.brokers[&2].host, ".committed.log"), [4, 5, 6, 7]);
     });
 }
 

@@ -165,6 +165,34 @@ fn a_leader_fails_over_early_again_ten_minutes_after_its_last_acks_1_write() {
 }
 
 #[test]
+fn a_leader_with_acks_1_writes_that_is_killed_during_a_pause_is_replaced_immediately() {
+    with_one_controller("", |mut cluster| async move {
+        create_topic(&cluster, [2, 3, 1]).await;
+        write_with_acks_1(&cluster, 2).await;
+        cluster.pause(2);
+        time::sleep(Duration::from_millis(1500)).await;
+        cluster.kill(2);
+        assert!(wait_for_leader(&cluster, 3).await < Duration::from_secs(1));
+    });
+}
+
+#[test]
+fn acks_1_writes_continue_on_the_last_running_node() {
+    with_cluster(|mut cluster| async move {
+        let [controller, leader, third] = nodes(&cluster).await;
+        create_topic(&cluster, [leader, third, controller]).await;
+        let connection = write_with_acks_1(&cluster, leader).await;
+        cluster.kill(controller);
+        cluster.pause(third);
+        for _ in 0..40 {
+            time::sleep(Duration::from_millis(500)).await;
+            let write = time::timeout(Duration::from_millis(100), is_write_acknowledged(&cluster, &connection));
+            assert_eq!(write.await, Ok(true));
+        }
+    });
+}
+
+#[test]
 fn acks_1_writes_do_not_wait_for_a_paused_follower() {
     with_one_controller("", |cluster| async move {
         create_topic(&cluster, [2, 3, 1]).await;

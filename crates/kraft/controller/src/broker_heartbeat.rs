@@ -145,7 +145,7 @@ impl Controller {
             let timeout = self.config.session_timeout_ms.to_be_bytes().to_vec();
             response
                 .unknown_tagged_fields
-                .push((SESSION_TIMEOUT_TAG, timeout.into()));
+                .extend([(SESSION_TIMEOUT_TAG, timeout.into()), (CONSENT_TAG, Default::default())]);
         }
         let queries = if response.is_fenced {
             Vec::new()

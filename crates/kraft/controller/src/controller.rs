@@ -190,6 +190,12 @@ impl Controller {
         self.log_reports.last_timeout_at()
     }
 
+    /// Returns the registration of a disconnected broker that is fenced early only after [`crate::Connectivity::Exited`].
+    pub fn broker_without_consent(&self, id: NodeId) -> Option<&klamm_metadata::BrokerRegistration> {
+        let broker = self.image().cluster.broker(id)?;
+        (!broker.is_fenced && !self.sessions.arbiter.allows_early_failover(id)).then_some(broker)
+    }
+
     /// Tells a standby the append time of the records that it replays next.
     pub fn set_append_time(&mut self, time: Timestamp) {
         self.absences.tick(time);

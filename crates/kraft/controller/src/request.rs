@@ -87,6 +87,8 @@ pub enum Connectivity {
     ConnectionAdded,
     /// The node has closed its connections, because it has crashed or its requests have timed out.
     Disconnected,
+    /// After a disconnect, the broker's listeners refuse connections, which proves that its process has exited.
+    Exited,
     /// The node's connections were reset. A firewall may have done that without the node noticing.
     Reset,
     /// Nothing listens on the node's controller endpoint. For a combined node, this means that its broker is also down.

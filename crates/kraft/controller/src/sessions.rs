@@ -6,7 +6,7 @@
 //! broker turns out to be alive after it was fenced this way, its disconnects do not expire its session for a while.
 //! The session of a Klamm broker also expires early if the [`Arbiter`] finds the broker silent.
 //!
-//! Without the broker's consent to early failover, only a disconnect that proves a crash expires its session early.
+//! Without the broker's consent to early failover, only proof that its process has exited expires its session early.
 //!
 //! Sessions are not in the metadata log. A newly active controller gives every unfenced broker a full session timeout
 //! to send a heartbeat, and every fenced broker the same time to return before an unclean election replaces it.
@@ -113,7 +113,12 @@ impl Session {
             // disconnected.
             Connectivity::Connected => self.disconnect_expiry = None,
             Connectivity::Unreachable | Connectivity::Refused if self.has_sent_heartbeat => {}
-            Connectivity::Disconnected | Connectivity::Reset | Connectivity::Unreachable | Connectivity::Refused => {
+            Connectivity::Exited if !self.is_disconnected => {}
+            Connectivity::Disconnected
+            | Connectivity::Exited
+            | Connectivity::Reset
+            | Connectivity::Unreachable
+            | Connectivity::Refused => {
                 self.is_disconnected = true;
                 if let Some(grace_ms) = grace_ms
                     && !is_fenced
@@ -232,6 +237,7 @@ impl BrokerSessions {
             Connectivity::Disconnected | Connectivity::Reset | Connectivity::Unreachable | Connectivity::Refused => {
                 self.arbiter.on_disconnect(broker.id)
             }
+            Connectivity::Exited => {}
         }
         let has_consent = self.arbiter.allows_early_failover(broker.id);
         let grace_ms = match change.connectivity {
@@ -239,7 +245,7 @@ impl BrokerSessions {
             // elected this controller.
             Connectivity::Unreachable if self.grace_ms < self.timeout_ms => Some(0),
             Connectivity::Reset | Connectivity::Refused => has_consent.then_some(self.grace_ms.max(self.silence_ms)),
-            Connectivity::Disconnected if !has_consent && self.arbiter.may_have_timed_out(now, broker.id) => None,
+            Connectivity::Disconnected if !has_consent => None,
             _ => Some(self.grace_ms),
         };
         if let Some(session) = self.sessions.get_mut(&(broker.id, broker.epoch)) {

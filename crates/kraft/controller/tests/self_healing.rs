@@ -64,8 +64,9 @@ fn a_broker_without_consent_is_fenced_early_only_after_a_crash() {
     for (silence_ms, connectivity, is_fenced_early) in [
         (0, Connectivity::Fetching, false),
         (0, Connectivity::Reset, false),
-        (0, Connectivity::Disconnected, true),
-        (3_000, Connectivity::Disconnected, false),
+        (0, Connectivity::Disconnected, false),
+        (0, Connectivity::Exited, true),
+        (3_000, Connectivity::Exited, true),
     ] {
         let mut cluster = start(&[1, 2, 3], "");
         assert!(withdraw_consent(&mut cluster, 2)[0].starts_with("NoOp"));
@@ -73,6 +74,9 @@ fn a_broker_without_consent_is_fenced_early_only_after_a_crash() {
         cluster.heartbeat(2);
         run(&mut cluster, silence_ms, &[1, 3]);
         report_connectivity(&mut cluster, 2, Connectivity::Fetching);
+        if connectivity == Connectivity::Exited {
+            report_connectivity(&mut cluster, 2, Connectivity::Disconnected);
+        }
         report_connectivity(&mut cluster, 2, connectivity);
         run(&mut cluster, 8_500 - silence_ms, &[1, 3]);
         assert_eq!(is_fenced(&cluster, 2), is_fenced_early, "{silence_ms} {connectivity:?}");

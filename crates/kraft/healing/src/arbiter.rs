@@ -83,8 +83,6 @@ struct BrokerHistory {
     allows_early_failover: bool,
     /// The time of the last heartbeat without consent to early failover.
     consent_withheld_at: Option<Timestamp>,
-    /// The last time at which the broker made contact after it had been unresponsive.
-    returned_at: Option<Timestamp>,
     /// The last time at which the registered process was certainly running.
     proven_at: Option<Timestamp>,
     /// Whether the node has opened no connection since its last heartbeat, so that its fetches come from the registered process.
@@ -244,12 +242,6 @@ impl Arbiter {
             .is_some_and(|health| health.allows_early_failover)
     }
 
-    /// Returns whether the broker has recently been unresponsive, so that it may have closed its connections after request timeouts.
-    pub fn may_have_timed_out(&self, now: Timestamp, broker: NodeId) -> bool {
-        let returned_at = self.brokers.get(&broker).and_then(|health| health.returned_at);
-        !self.is_responsive(now, broker) || is_within(returned_at, LATE_CLOSE_MS, now)
-    }
-
     /// Returns whether elections prefer other replicas, because the broker is unreachable or may lack the newest records.
     pub fn is_avoided(&self, heartbeat: Heartbeat) -> bool {
         self.is_enabled && (heartbeat.is_demoted || heartbeat.has_stalled_disk)
@@ -319,11 +311,7 @@ impl Arbiter {
     }
 
     fn record_contact(&mut self, now: Timestamp, broker: NodeId) -> &mut BrokerHistory {
-        let was_responsive = self.is_responsive(now, broker);
         let health = self.brokers.entry(broker).or_default();
-        if !was_responsive && health.contacted_at.is_some() {
-            health.returned_at = Some(now);
-        }
         let was_silent = self.silence_timeout_ms.is_some_and(|ms| health.silence_ms >= ms);
         if was_silent && health.silences > 0 {
             health.probation.extend(to_duration(now));
@@ -483,8 +471,6 @@ const HEARTBEAT_GAP_MS_MAX: i64 = 2_300;
 const HANDOVER_PROOF_MS: i64 = 3_500;
 /// A longer gap between two decisions shows that the controller was starved, because each metadata fetch is a decision.
 const OBSERVATION_GAP_MS_MAX: i64 = 1_000;
-/// The time after its return in which a broker can still close a connection because of an earlier request timeout.
-const LATE_CLOSE_MS: i64 = 5_000;
 const RECHECK_MS_MIN: i64 = 50;
 const METADATA_PROGRESS_MS_MAX: i64 = 3_000;
 /// A short session timeout does not shorten the time that a broker needs to apply a large change.

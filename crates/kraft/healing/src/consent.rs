@@ -2,7 +2,6 @@
 //!
 //! ```text
 //! Given ─ a write ─ Withdrawing ─ the controller's record is applied ─ Withdrawn ─ 10 minutes without a write ─ Given
-//!                        └──────────── the connection to the controller breaks ──┘
 //! ```
 //! The controller confirms a withdrawal with a record. Any early failover precedes that record in the metadata log, so a broker
 //! that has applied it knows every partition that it has lost. Until then, its `acks=1` writes wait for the followers.
@@ -22,6 +21,7 @@ pub struct FailoverConsent {
     /// The time for which heartbeats have had no response, or `None` if the last one had.
     unanswered_for: Option<Duration>,
     outage_wait: Duration,
+    is_ignored: bool,
 }
 
 /// The state of the consent that a heartbeat reports.
@@ -31,6 +31,17 @@ pub enum Consent {
     /// The broker requests a confirmation.
     Withdrawing,
     Withdrawn,
+}
+
+/// The way in which the active controller treats the consent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ConsentResponse {
+    /// The controller replaces no running broker without its consent. That includes Kafka's, which needs no confirmation.
+    Honored,
+    /// The record at this offset confirms a withdrawal.
+    Confirmed(Offset),
+    /// The controller runs Klamm 0.5.0, and replaces any silent broker early.
+    Ignored,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,11 +62,17 @@ impl FailoverConsent {
             idle_for: Duration::ZERO,
             unanswered_for: None,
             outage_wait: session_timeout.min(OUTAGE_WAIT_MAX),
+            is_ignored: false,
         }
     }
 
     pub fn is_given(&self) -> bool {
         self.phase == Phase::Given
+    }
+
+    /// Returns whether the last response was [`ConsentResponse::Ignored`], so that no confirmation will arrive.
+    pub fn is_ignored(&self) -> bool {
+        self.is_ignored
     }
 
     /// Returns whether a heartbeat must be sent immediately.
@@ -77,13 +94,6 @@ impl FailoverConsent {
     pub fn on_write(&mut self) {
         self.idle_for = Duration::ZERO;
         if self.is_given() {
-            self.phase = Phase::Unreported;
-        }
-    }
-
-    /// Records that a connection to the active controller broke, which that controller may have taken for a crash.
-    pub fn on_disconnect(&mut self) {
-        if !self.is_given() {
             self.phase = Phase::Unreported;
         }
     }
@@ -110,12 +120,16 @@ impl FailoverConsent {
         }
     }
 
-    /// Records a successful heartbeat. A Kafka controller never fails over early, and its response has no `confirmation`.
-    pub fn finish_heartbeat(&mut self, confirmation: Option<Offset>) {
+    /// Records a successful heartbeat.
+    pub fn finish_heartbeat(&mut self, response: ConsentResponse) {
         self.unanswered_for = None;
-        if self.phase == Phase::Reported {
-            self.phase = confirmation.map_or(Phase::Withdrawn, Phase::Confirmed);
-        }
+        self.is_ignored = response == ConsentResponse::Ignored;
+        self.phase = match (self.phase, response) {
+            (Phase::Confirmed(_) | Phase::Withdrawn, ConsentResponse::Ignored) => Phase::Reported,
+            (Phase::Reported, ConsentResponse::Honored) => Phase::Withdrawn,
+            (Phase::Reported, ConsentResponse::Confirmed(offset)) => Phase::Confirmed(offset),
+            (phase, _) => phase,
+        };
     }
 
     /// Records the offset of the last metadata record that the partitions reflect.
@@ -144,10 +158,10 @@ mod tests {
         for step in steps.split_whitespace() {
             match step {
                 "write" => consent.on_write(),
-                "disconnect" => consent.on_disconnect(),
+                "ignore" => consent.finish_heartbeat(ConsentResponse::Ignored),
                 "send" => drop(consent.start_heartbeat()),
-                "confirm" => consent.finish_heartbeat(Some(Offset(7))),
-                "respond" => consent.finish_heartbeat(None),
+                "confirm" => consent.finish_heartbeat(ConsentResponse::Confirmed(Offset(7))),
+                "respond" => consent.finish_heartbeat(ConsentResponse::Honored),
                 "stale" => consent.on_applied(Offset(6)),
                 "apply" => consent.on_applied(Offset(7)),
                 seconds => (0..4 * seconds.parse::<u32>().unwrap()).for_each(|_| consent.tick()),
@@ -160,15 +174,15 @@ mod tests {
     fn a_broker_acknowledges_on_its_own_only_after_a_confirmed_withdrawal_or_in_an_outage() {
         for (steps, expected) in [
             ("", (true, false)),
-            ("disconnect send respond", (true, false)),
+            ("send ignore", (true, false)),
             ("write", (false, false)),
             ("write send confirm stale 60", (false, false)),
             ("write send confirm apply", (false, true)),
             ("write send respond", (false, true)),
             ("send write respond", (false, false)),
-            ("write send disconnect confirm apply", (false, false)),
-            ("write send confirm apply disconnect", (false, false)),
-            ("write send confirm apply disconnect send confirm apply", (false, true)),
+            ("write send ignore 60 send ignore", (false, false)),
+            ("write send confirm apply send ignore", (false, false)),
+            ("write send confirm apply send ignore send confirm apply", (false, true)),
             ("write send confirm apply 600 write 600", (false, true)),
             ("write send confirm apply 601", (true, false)),
             ("write send 4 send 4", (false, false)),

@@ -36,7 +36,7 @@ mod verdict;
 
 pub use action::{Action, BrokerHealth, DiskOrders, DiskState, Event, Query};
 pub use arbiter::{Arbiter, Dependence, Heartbeat};
-pub use consent::{Consent, FailoverConsent, STALL_PATIENCE};
+pub use consent::{Consent, ConsentResponse, FailoverConsent, STALL_PATIENCE};
 pub use healer::{Healer, TICK_INTERVAL};
 pub use hung_replica::{HungReplica, ReplicaRemedy, is_outlier_in_isr};
 pub use observation::{

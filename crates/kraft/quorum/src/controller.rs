@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{error, info};
 
-use crate::crash_check::classify_refusal;
+use crate::crash_check::{classify_disconnect, classify_refusal};
 use crate::election_wait;
 use crate::error::QuorumError;
 use crate::failover_log::FailoverLog;
@@ -377,19 +377,22 @@ impl Driver {
         let Some(active) = &mut self.active else { return };
         let previous = std::mem::replace(&mut active.unreachable, status.unreachable.clone());
         for &node in status.unreachable.difference(&previous) {
-            let broker = self.controller.image().cluster.broker(node).cloned();
-            let Some((broker, calls)) = broker.zip(self.own_calls.upgrade()) else {
-                continue;
-            };
-            let io = self.io.clone();
-            let closes = status.close_times.clone();
-            self.io.tasks.spawn(TaskKind::Client, async move {
-                if let Some(connectivity) = classify_refusal(&io, &broker, &closes).await {
-                    // An error means that the node stops.
-                    let _ = calls.send(ConnectivityChange { node, connectivity }.into()).await;
-                }
-            });
+            if let Some(broker) = self.controller.image().cluster.broker(node).cloned() {
+                let (io, closes) = (self.io.clone(), status.close_times.clone());
+                self.report_later(node, async move { classify_refusal(&io, &broker, &closes).await });
+            }
         }
+    }
+
+    /// Reports the result of a check of the node's listeners, if it has one.
+    fn report_later(&self, node: NodeId, check: impl Future<Output = Option<Connectivity>> + Send + 'static) {
+        let Some(calls) = self.own_calls.upgrade() else { return };
+        self.io.tasks.spawn(TaskKind::Client, async move {
+            if let Some(connectivity) = check.await {
+                // An error means that the node stops.
+                let _ = calls.send(ConnectivityChange { node, connectivity }.into()).await;
+            }
+        });
     }
 
     fn on_deadline(&mut self) -> Result<(), QuorumError> {
@@ -415,6 +418,14 @@ impl Driver {
             reply,
         }) = next
         {
+            if let ControllerCall::ConnectivityChange(change) = &request.call
+                && change.connectivity == Connectivity::Disconnected
+                && self.active.is_some()
+                && let Some(broker) = self.controller.broker_without_consent(change.node).cloned()
+            {
+                let io = self.io.clone();
+                self.report_later(change.node, async move { classify_disconnect(&io, &broker).await });
+            }
             // Reject a request whose deadline has passed. The client has already seen the request fail, so it must not take
             // effect now.
             if deadline.is_some_and(|deadline| deadline <= self.io.clock.monotonic()) {

@@ -1,15 +1,14 @@
-//! Distinguishes a combined node that has crashed from one that a firewall rejects.
-//!
-//! The broker of the latter sees no broken connection, and still serves its clients.
+//! Distinguishes a node that has crashed from one that a firewall or a proxy has disconnected, and that still serves its clients.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_client::CloseTime;
 use klamm_controller::Connectivity;
 use klamm_io::{ConnectOptions, Io, time};
-use klamm_metadata::BrokerRegistration;
+use klamm_metadata::{BrokerRegistration, Endpoint};
 use klamm_types::NodeId;
 use parking_lot::Mutex;
 
@@ -48,22 +47,45 @@ pub(crate) async fn classify_refusal(
     }
 }
 
+/// Classifies a broker that has closed its connections. Returns `None` unless a listener refuses connections and none accepts them.
+pub(crate) async fn classify_disconnect(io: &Io, broker: &BrokerRegistration) -> Option<Connectivity> {
+    for delay in EXIT_PROBE_DELAYS {
+        time::sleep(delay).await;
+        let results = probe_listeners(io, broker).await;
+        if !results.contains(&Ok(())) && results.contains(&Err(ErrorKind::ConnectionRefused)) {
+            return Some(Connectivity::Exited);
+        }
+    }
+    None
+}
+
 /// Returns whether all listeners of the broker promptly accept a connection. One alone could be a proxy.
 async fn is_listening(io: &Io, broker: &BrokerRegistration) -> bool {
-    let connect_all = async {
-        for listener in &broker.listeners {
-            let resolution = io.net.resolve_cached(&listener.host, listener.port).await.ok()?;
-            io.net
-                .connect_any(&resolution.addresses, &ConnectOptions::default())
-                .await
-                .ok()?;
-        }
-        Some(())
+    probe_listeners(io, broker).await.iter().all(Result::is_ok)
+}
+
+async fn probe_listeners(io: &Io, broker: &BrokerRegistration) -> Vec<Result<(), ErrorKind>> {
+    let mut results = Vec::new();
+    for listener in &broker.listeners {
+        results.push(probe(io, listener).await);
+    }
+    results
+}
+
+async fn probe(io: &Io, listener: &Endpoint) -> Result<(), ErrorKind> {
+    let connect = async {
+        let resolution = io.net.resolve_cached(&listener.host, listener.port).await?;
+        io.net
+            .connect_any(&resolution.addresses, &ConnectOptions::default())
+            .await
     };
-    time::timeout(TIMEOUT, connect_all).await == Ok(Some(()))
+    let connected = time::timeout(TIMEOUT, connect).await.map_err(|_| ErrorKind::TimedOut)?;
+    connected.map(drop).map_err(|error| error.kind())
 }
 
 /// Delays the failover after a crash only if this node cannot reach a listener at all.
 const TIMEOUT: Duration = Duration::from_millis(100);
+/// The kernel closes the sockets of an exiting process one after another, so a listener can outlast the connections.
+const EXIT_PROBE_DELAYS: [Duration; 3] = [Duration::ZERO, Duration::from_millis(50), Duration::from_millis(500)];
 /// Covers the election that follows the crash.
 const CLOSE_AGE_MAX: Duration = Duration::from_secs(5);

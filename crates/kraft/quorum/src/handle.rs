@@ -10,7 +10,7 @@ use bytes::Bytes;
 use klamm_io::{Io, time, watch};
 use klamm_raft::message::{Reply, Request};
 use klamm_raft::{KRaftVersion, OffsetAndEpoch, UpgradeError, VoterSet};
-use klamm_types::{LeaderEpoch, NodeId, Offset};
+use klamm_types::{LeaderEpoch, Offset};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
@@ -73,8 +73,6 @@ pub(crate) enum Command {
     SnapshotTaken(OffsetAndEpoch, u64),
     /// A request from another node.
     Request(Option<String>, Request, oneshot::Sender<ReplyWithBytes>),
-    /// Another node has closed its last connection to this one.
-    Disconnected(NodeId),
     Progress(oneshot::Sender<QuorumProgress>),
     /// Requests a leadership handover because this node is about to stop. The reply is sent once the quorum no longer needs
     /// this node.
@@ -95,11 +93,6 @@ impl QuorumHandle {
     /// Returns a receiver for status changes. It may skip intermediate values.
     pub fn watch(&self) -> watch::Receiver<QuorumStatus> {
         self.status.clone()
-    }
-
-    /// Reports that `node` has closed its last connection. The report is dropped if the queue is full.
-    pub fn report_disconnect(&self, node: NodeId) {
-        let _ = self.commands.try_send(Command::Disconnected(node));
     }
 
     pub(crate) fn io(&self) -> &Io {

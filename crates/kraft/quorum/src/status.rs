@@ -23,9 +23,6 @@ pub struct QuorumStatus {
     /// The time of the last contact with the leader or, on the leader, with a majority. A change of only this field notifies no
     /// watcher.
     pub contacted_at: Option<Monotonic>,
-    /// The time at which the connection to the leader last broke or, on the leader, those of another voter. A controller can then
-    /// fence this node's broker almost immediately. Further failures do not change it until there has been contact again.
-    pub disconnected_at: Option<Monotonic>,
     /// The offset below which all records are committed. It is `None` until a leader's epoch has a committed record.
     pub high_watermark: Option<Offset>,
     /// The highest high watermark that a leader has reported. On a lagging node it exceeds `high_watermark`, which is
@@ -80,15 +77,6 @@ impl QuorumStatus {
     pub fn stale_since(&self) -> Option<Monotonic> {
         let may_have_successor = !self.is_leader || self.voters.len() > 1;
         self.disk_blocked_since.filter(|_| may_have_successor)
-    }
-
-    /// Updates [`Self::disconnected_at`], and returns whether it has changed.
-    pub(crate) fn record_disconnect(&mut self, now: Monotonic) -> bool {
-        let is_new = self.contacted_at > self.disconnected_at;
-        if is_new {
-            self.disconnected_at = Some(now);
-        }
-        is_new
     }
 
     /// Returns whether this node knows of a working active controller. Without one, the metadata may be stale.

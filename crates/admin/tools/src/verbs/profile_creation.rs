@@ -107,7 +107,7 @@ pub(super) async fn create(
 
 /// Connects to the cluster and to a specified registry, and returns the cluster ID.
 async fn test_connection(target: &ClusterTarget, terminal: &Terminal<'_>) -> Result<String, Failure> {
-    Session::new(target.clone(), terminal)?.cluster_id().await
+    Ok(Session::new(target.clone(), terminal)?.cluster_id().await?)
 }
 
 async fn test_registry(target: &ClusterTarget, terminal: &Terminal<'_>) -> Result<(), Failure> {

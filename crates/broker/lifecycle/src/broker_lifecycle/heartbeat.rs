@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use klamm_healing::{Consent, STALL_PATIENCE};
+use klamm_healing::{Consent, ConsentResponse, STALL_PATIENCE};
 use klamm_metadata::{LogQuery, LogReport};
 use klamm_protocol::UnknownTaggedFields;
 use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
@@ -59,10 +59,15 @@ impl Lifecycle {
         if let Some(timeout_ms) = read_i64(fields, SESSION_TIMEOUT_TAG).and_then(|ms| u64::try_from(ms).ok()) {
             session.set_controller_timeout_ms(timeout_ms);
         }
-        let confirmation = read_i64(fields, WITHDRAWAL_TAG).map(Offset);
-        session.early_failover().finish_heartbeat(confirmation);
+        let has_field = |wanted: u32| fields.iter().any(|(tag, _)| *tag == wanted);
+        let consent_response = match read_i64(fields, WITHDRAWAL_TAG) {
+            Some(offset) => ConsentResponse::Confirmed(Offset(offset)),
+            None if has_field(SESSION_TIMEOUT_TAG) && !has_field(CONSENT_TAG) => ConsentResponse::Ignored,
+            None => ConsentResponse::Honored,
+        };
+        session.early_failover().finish_heartbeat(consent_response);
         self.config.log_mailbox.set_queries(LogQuery::read_all(fields));
-        self.is_handover_pending = fields.iter().any(|(tag, _)| *tag == HANDOVER_PENDING_TAG);
+        self.is_handover_pending = has_field(HANDOVER_PENDING_TAG);
     }
 
     /// Returns the time until the next regular heartbeat.

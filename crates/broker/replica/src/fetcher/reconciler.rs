@@ -20,6 +20,7 @@ use tokio::sync::Semaphore;
 
 use super::Fetchers;
 use super::leader_offsets::LeaderOffsets;
+use super::set_aside::SetAsideKind;
 use crate::maintenance::Cleaner;
 use crate::partition::{FetchPosition, FetcherKind, Partition};
 
@@ -223,9 +224,14 @@ impl<'a> Attempt<'a> {
             (review, has_more) = self.on_disk(advance).await?;
         }
         let set_aside = self.fetchers.set_aside.clone();
+        let kind = if review.is_compacted() {
+            SetAsideKind::Reconciled
+        } else {
+            SetAsideKind::Committed
+        };
         let adopt = move |_, partition: &Partition| {
             for file in review.kept_files() {
-                set_aside.adopt(partition, file);
+                set_aside.adopt(partition, file, kind);
             }
             Some(Ok(()))
         };

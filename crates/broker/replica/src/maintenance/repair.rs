@@ -15,6 +15,7 @@ use klamm_types::{ErrorCode, NodeId, Offset};
 use super::Cleaner;
 use crate::context::BrokerContext;
 use crate::directories::failures::FailureHandler;
+use crate::fetcher::set_aside::SetAsideKind;
 use crate::fetcher::set_aside::SetAsideRecords;
 use crate::metadata::cluster::ClusterView;
 use crate::metadata::metadata_state::MetadataState;
@@ -378,7 +379,7 @@ fn replace_segment(
             copy.discard()?;
         }
         if let Some(file) = kept? {
-            set_aside.adopt(partition, &file);
+            set_aside.adopt(partition, &file, SetAsideKind::Reconciled);
         }
     }
     partition.replace_segments(blocking, copy)

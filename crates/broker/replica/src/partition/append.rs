@@ -63,7 +63,7 @@ pub enum Commit {
 pub enum LeaderStatus {
     /// The broker knows of every early failover, and has withdrawn its consent to further ones.
     Confirmed,
-    /// The broker has asked the controller to elect other in-sync replicas.
+    /// The broker has asked the controller to elect other in-sync replicas, or cannot keep it from doing so.
     Relinquished,
     /// The controller may have elected any replica early.
     Unconfirmed,

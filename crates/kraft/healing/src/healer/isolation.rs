@@ -59,7 +59,8 @@ impl Isolation {
         let is_silent = best == Some(PeerContact::Silent);
         // Refusals usually mean that the other brokers are stopped, so they are reported late and disconnect no client.
         self.is_isolated = is_silent || self.unanswered_for > context.tick.session_timeout;
-        if context.config.is_enabled && (is_silent || is_fenced) {
+        // A disconnect loses `acks=0` writes, which survive if the other nodes were only paused.
+        if context.config.is_enabled && (is_fenced || (is_silent && context.tick.allows_early_failover)) {
             if !std::mem::replace(&mut self.is_logged, true) {
                 context.log(Event::ProbablyReplaced {
                     is_isolated: is_silent,

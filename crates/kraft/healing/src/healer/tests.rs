@@ -78,7 +78,7 @@ const CASES: &[Case] = &[
     ("a blocked thread without consent", &[(32, &[ThreadBlocked, NoConsent])], "30 +hung"),
     ("a firewall without consent", &[(60, &[Firewall, NoConsent])], "5 +demoted"),
     ("a stalled follower without consent", &[(6, &[Stalled(1), NoConsent])], "5 remove"),
-    ("isolation without consent", &[(12, &[NoController(PeerContact::Silent), NoConsent])], "11 disconnect, 11 +isolated"),
+    ("isolation without consent", &[(12, &[NoController(PeerContact::Silent), NoConsent])], "11 +isolated"),
 ];
 
 #[test]

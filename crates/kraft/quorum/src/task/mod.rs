@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use klamm_io::{BoxFuture, Io, LogRateLimiter, Monotonic, TaskKind, Tasks, time, watch};
 use klamm_raft::message::Request;
-use klamm_raft::{CommitPoint, Effects, Event, Peer, Raft, RaftStart, RequestId, RoleName};
+use klamm_raft::{CommitPoint, Effects, Event, Raft, RaftStart, RequestId, RoleName};
 use klamm_types::{LeaderEpoch, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
@@ -225,16 +225,6 @@ impl Quorum {
         {
             return Err(*error);
         }
-        if let Event::Response {
-            from: Peer::Node(node),
-            result: Err(_),
-            ..
-        } = response.event
-        {
-            self.status.send_if_modified(|status| {
-                status.leader.leader == Some(node) && status.record_disconnect(self.io.clock.monotonic())
-            });
-        }
         if let Some((node, is_reachable)) = response.reachability {
             self.record_reachability(node, is_reachable);
         }
@@ -351,13 +341,6 @@ impl Quorum {
                 // Ignore a send error, because the caller may have stopped waiting.
                 let _ = reply.send(upgraded);
             }
-            Command::Disconnected(node) => {
-                self.status.send_if_modified(|status| {
-                    status.is_leader
-                        && status.voters.ids().contains(&node)
-                        && status.record_disconnect(self.io.clock.monotonic())
-                });
-            }
             Command::Handover(reply) => {
                 self.start_handover(Some(reply)).await?;
             }
@@ -469,7 +452,6 @@ impl Quorum {
         }
         self.status.send_if_modified(|published| {
             published.contacted_at = status.contacted_at;
-            status.disconnected_at = published.disconnected_at;
             let has_changed = *published != status;
             *published = status;
             has_changed
@@ -535,7 +517,6 @@ fn build_status(raft: &Raft, now_ms: u64, hold: Option<u64>, previous: Option<&Q
         has_resigned: raft.role() == RoleName::Resigned,
         has_live_leader: raft.has_live_leader(now_ms),
         contacted_at: raft.contacted_at().map(at_ms),
-        disconnected_at: None,
         high_watermark: raft.log().high_watermark(),
         reported_high_watermark: raft.log().reported_high_watermark(),
         end: raft.log().end(),

@@ -76,14 +76,15 @@ impl NodeLinks {
         }
     }
 
-    /// Records that a connection closed, and notifies the controller if the peer may have failed. Returns such a peer.
-    pub(crate) fn record_close(&self, client: &Client, end: ConnectionEnd) -> Option<NodeId> {
+    /// Records that a connection closed, and notifies the controller if the peer may have failed.
+    pub(crate) fn record_close(&self, client: &Client, end: ConnectionEnd) {
         let mut nodes = self.nodes.lock();
-        let (node, connectivity) = remove_connection(&mut nodes, client, end)
-            .filter(|(node, _)| indicates_failure(*node, self.own_id, end))?;
-        self.controller
-            .report_connectivity(ConnectivityChange { node, connectivity });
-        Some(node)
+        if let Some((node, connectivity)) = remove_connection(&mut nodes, client, end)
+            && indicates_failure(node, self.own_id, end)
+        {
+            self.controller
+                .report_connectivity(ConnectivityChange { node, connectivity });
+        }
     }
 }
 

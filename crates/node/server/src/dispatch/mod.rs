@@ -247,11 +247,7 @@ impl Apis {
     pub(crate) fn on_connection_closed(&self, client: &Client, end: ConnectionEnd) {
         match self {
             Self::Broker(broker) => broker.resources.close_share_sessions(client.connection),
-            Self::Controller(node) => {
-                if let Some(peer) = node.links.record_close(client, end) {
-                    node.quorum.report_disconnect(peer);
-                }
-            }
+            Self::Controller(node) => node.links.record_close(client, end),
         }
     }
 

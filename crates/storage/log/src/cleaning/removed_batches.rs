@@ -42,6 +42,7 @@ pub struct RemovedBatchReview {
     latest: OffsetMap,
     scanned_segments: usize,
     kept: Vec<PathBuf>,
+    is_compacted: bool,
 }
 
 impl RemovedBatchWriter {
@@ -108,6 +109,7 @@ impl RemovedBatchReview {
             latest: empty_map(dir),
             scanned_segments: 0,
             kept: Vec::new(),
+            is_compacted: true,
         }
     }
 
@@ -115,8 +117,14 @@ impl RemovedBatchReview {
     pub(crate) fn keeping_all(dir: &PartitionDir, files: Vec<PathBuf>) -> Self {
         Self {
             kept: files,
+            is_compacted: false,
             ..Self::new(dir, Vec::new(), Vec::new(), &[])
         }
+    }
+
+    /// Returns `false` if the replica knows of no compaction that could explain the removed batches.
+    pub fn is_compacted(&self) -> bool {
+        self.is_compacted
     }
 
     /// Returns the files that still have records.

@@ -53,7 +53,6 @@ pub(crate) fn quorum_with_leader() -> QuorumStatus {
         has_resigned: false,
         has_live_leader: true,
         contacted_at: None,
-        disconnected_at: None,
         high_watermark: None,
         reported_high_watermark: Offset::ZERO,
         end: OffsetAndEpoch::default(),

@@ -146,9 +146,8 @@ impl SetAsideRecords {
     }
 
     /// Moves a file of batches that a reconciliation or repair has removed, or deletes it if it does not fit. Blocks on disk I/O.
-    pub(crate) fn adopt(&self, partition: &Partition, file: &Path) {
+    pub(crate) fn adopt(&self, partition: &Partition, file: &Path, kind: SetAsideKind) {
         let disk = &self.context.io.disk;
-        let kind = SetAsideKind::Reconciled;
         let stem = file.file_stem().and_then(|stem| stem.to_str()?.split_once('-'));
         let Some((base_offset, version)) =
             stem.and_then(|(offset, version)| Some((Offset(offset.parse().ok()?), version)))
