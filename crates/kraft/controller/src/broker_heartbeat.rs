@@ -66,6 +66,8 @@ impl Controller {
                 .unknown_tagged_fields
                 .push((WITHDRAWAL_TAG, confirmation.into()));
         }
+        // The wire format requires ascending tags.
+        response.unknown_tagged_fields.sort_by_key(|(tag, _)| *tag);
         let mut decision = Decision::new(records, ControllerResponse::BrokerHeartbeat(response));
         if let Some((remedy, symptom)) = failover {
             let broker = NodeId(request.broker_id);
