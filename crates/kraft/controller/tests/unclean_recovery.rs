@@ -7,6 +7,7 @@ use klamm_controller::{ControllerRequest, ControllerResponse};
 use klamm_machine::Machine;
 use klamm_metadata::{LogQuery, LogReport, LogSummary, MetadataVersion};
 use klamm_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse, ElectLeadersRequest};
+use klamm_protocol::private_tags::SESSION_TIMEOUT_TAG;
 use klamm_types::{LeaderEpoch, Offset, Uuid};
 
 use crate::cluster::{Cluster, create_request, directory, registration};
@@ -49,8 +50,12 @@ impl Outage {
             log: self.logs[&query.broker.0].clone(),
         };
         let field = LogReport::to_tagged_field(&Vec::from_iter(queries.iter().map(report)));
+        let mut unknown_tagged_fields = vec![(SESSION_TIMEOUT_TAG, Default::default()), field];
+        if self.kafka_brokers.contains(&broker) {
+            unknown_tagged_fields.clear();
+        }
         let response: BrokerHeartbeatResponse = self.cluster.request_response(BrokerHeartbeatRequest {
-            unknown_tagged_fields: Vec::from_iter((!self.kafka_brokers.contains(&broker)).then_some(field)),
+            unknown_tagged_fields,
             ..self.cluster.heartbeat_request(broker)
         });
         LogQuery::read_all(&response.unknown_tagged_fields)

@@ -122,6 +122,10 @@ impl Cluster {
             call: call.into(),
         };
         let outcome = self.controller.decide(self.now, request);
+        if let ControllerResponse::BrokerHeartbeat(response) = &outcome.response {
+            let fields = &response.unknown_tagged_fields;
+            assert!(fields.is_sorted_by(|a, b| a.0 < b.0), "cannot encode {fields:?}");
+        }
         let version = self.image().metadata_version();
         let texts: Vec<String> = outcome.records.iter().map(text).collect();
         for record in &outcome.records {
