@@ -379,7 +379,9 @@ impl Driver {
         for &node in status.unreachable.difference(&previous) {
             if let Some(broker) = self.controller.image().cluster.broker(node).cloned() {
                 let (io, closes) = (self.io.clone(), status.close_times.clone());
-                self.report_later(node, async move { classify_refusal(&io, &broker, &closes).await });
+                let has_consent = self.controller.broker_without_consent(node).is_none();
+                let check = async move { classify_refusal(&io, &broker, &closes, has_consent).await };
+                self.report_later(node, check);
             }
         }
     }

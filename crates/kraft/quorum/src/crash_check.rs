@@ -32,13 +32,20 @@ impl PartialEq for CloseTimes {
     }
 }
 
-/// Classifies a node whose controller port has refused a connection. Returns `None` if its broker is running.
+/// Classifies a node whose controller port has refused a connection. Returns `None` if its broker is running, or, without
+/// its consent to early failover, if it may be running.
 pub(crate) async fn classify_refusal(
     io: &Io,
     broker: &BrokerRegistration,
     closes: &CloseTimes,
+    has_consent: bool,
 ) -> Option<Connectivity> {
-    if is_listening(io, broker).await {
+    let is_running = if has_consent {
+        is_listening(io, broker).await
+    } else {
+        classify_disconnect(io, broker).await.is_none()
+    };
+    if is_running {
         None
     } else if closes.of(io, broker.id).is_within(CLOSE_AGE_MAX) {
         Some(Connectivity::Unreachable)
@@ -89,3 +96,52 @@ const TIMEOUT: Duration = Duration::from_millis(100);
 const EXIT_PROBE_DELAYS: [Duration; 3] = [Duration::ZERO, Duration::from_millis(50), Duration::from_millis(500)];
 /// Covers the election that follows the crash.
 const CLOSE_AGE_MAX: Duration = Duration::from_secs(5);
+
+#[cfg(test)]
+mod tests {
+    use klamm_io::sim;
+    use klamm_types::{BrokerEpoch, Uuid};
+
+    use super::*;
+
+    fn broker(ports: &[u16]) -> BrokerRegistration {
+        let listener = |&port: &u16| Endpoint {
+            name: format!("L{port}"),
+            host: "broker".to_owned(),
+            port,
+            security_protocol: 0,
+        };
+        BrokerRegistration {
+            id: NodeId(1),
+            epoch: BrokerEpoch(1),
+            incarnation_id: Uuid::default(),
+            listeners: ports.iter().map(listener).collect(),
+            features: BTreeMap::new(),
+            rack: None,
+            is_fenced: false,
+            in_controlled_shutdown: false,
+            is_migrating_zk_broker: false,
+            directories: Vec::new(),
+            cordoned_directories: None,
+        }
+    }
+
+    #[test]
+    fn one_open_listener_protects_a_broker_without_consent() {
+        sim::run(1, |simulation| async move {
+            let (open, closed) = (9092, 29092);
+            let (controller, host) = (simulation.host("controller"), simulation.host("broker"));
+            sim::serve_frames(&host.io(), open, |_| async { None });
+            for (ports, has_consent, expected) in [
+                (&[open][..], true, None),
+                (&[open, closed], true, Some(Connectivity::Refused)),
+                (&[open, closed], false, None),
+                (&[closed], false, Some(Connectivity::Refused)),
+            ] {
+                let (io, closes) = (controller.io(), CloseTimes::default());
+                let connectivity = classify_refusal(&io, &broker(ports), &closes, has_consent).await;
+                assert_eq!(connectivity, expected, "{ports:?} {has_consent}");
+            }
+        });
+    }
+}
