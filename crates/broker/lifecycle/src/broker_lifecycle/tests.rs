@@ -440,7 +440,7 @@ fn a_broker_with_stale_metadata_requests_to_be_fenced() {
                     .session
                     .follower_silence_threshold(fixture.io.clock.monotonic())
                     .is_some(),
-                is_blocked
+                expected
             );
             // The broker resigns its leaderships each time a response reports that it is fenced.
             assert_eq!(std::mem::take(&mut script.resignations) > 0, expected);
