@@ -196,6 +196,12 @@ impl Controller {
         (!broker.is_fenced && !self.sessions.arbiter.allows_early_failover(id)).then_some(broker)
     }
 
+    /// Returns whether the broker has sent a heartbeat since this controller became active.
+    pub fn has_heartbeat_from(&self, id: NodeId) -> bool {
+        let broker = self.image().cluster.broker(id);
+        broker.is_some_and(|broker| self.sessions.has_sent_heartbeat(id, broker.epoch))
+    }
+
     /// Tells a standby the append time of the records that it replays next.
     pub fn set_append_time(&mut self, time: Timestamp) {
         self.absences.tick(time);

@@ -91,10 +91,6 @@ pub enum Connectivity {
     Exited,
     /// The node's connections were reset. A firewall may have done that without the node noticing.
     Reset,
-    /// Nothing listens on the node's controller endpoint. For a combined node, this means that its broker is also down.
-    Unreachable,
-    /// Like [`Self::Unreachable`], but the node has closed no connection itself, so a firewall may be the cause.
-    Refused,
     /// The node runs Klamm and has sent a metadata fetch.
     Fetching,
     /// The node was the previous active controller, and its broker has consented to early failover.

@@ -112,13 +112,8 @@ impl Session {
             // The connection may come from a new process of the broker, so the old incarnation still counts as
             // disconnected.
             Connectivity::Connected => self.disconnect_expiry = None,
-            Connectivity::Unreachable | Connectivity::Refused if self.has_sent_heartbeat => {}
             Connectivity::Exited if !self.is_disconnected => {}
-            Connectivity::Disconnected
-            | Connectivity::Exited
-            | Connectivity::Reset
-            | Connectivity::Unreachable
-            | Connectivity::Refused => {
+            Connectivity::Disconnected | Connectivity::Exited | Connectivity::Reset => {
                 self.is_disconnected = true;
                 if let Some(grace_ms) = grace_ms
                     && !is_fenced
@@ -234,18 +229,16 @@ impl BrokerSessions {
             Connectivity::Fetching => self.arbiter.on_fetch(now, broker.id),
             Connectivity::Replaced => self.arbiter.on_replaced(broker.id),
             Connectivity::Connected | Connectivity::ConnectionAdded => self.arbiter.on_connection(broker.id),
-            Connectivity::Disconnected | Connectivity::Reset | Connectivity::Unreachable | Connectivity::Refused => {
-                self.arbiter.on_disconnect(broker.id)
-            }
+            Connectivity::Disconnected | Connectivity::Reset => self.arbiter.on_disconnect(broker.id),
             Connectivity::Exited => {}
         }
         let has_consent = self.arbiter.allows_early_failover(broker.id);
         let grace_ms = match change.connectivity {
+            Connectivity::Reset => has_consent.then_some(self.grace_ms.max(self.silence_ms)),
+            Connectivity::Disconnected if !has_consent => None,
             // Skip the failure detection grace period, because the voters already waited for that period before they
             // elected this controller.
-            Connectivity::Unreachable if self.grace_ms < self.timeout_ms => Some(0),
-            Connectivity::Reset | Connectivity::Refused => has_consent.then_some(self.grace_ms.max(self.silence_ms)),
-            Connectivity::Disconnected if !has_consent => None,
+            _ if self.grace_ms < self.timeout_ms && !self.has_sent_heartbeat(broker.id, broker.epoch) => Some(0),
             _ => Some(self.grace_ms),
         };
         if let Some(session) = self.sessions.get_mut(&(broker.id, broker.epoch)) {

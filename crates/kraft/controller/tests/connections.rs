@@ -157,9 +157,9 @@ fn a_new_controller_fences_the_broker_of_the_unreachable_previous_leader() {
     cluster.restart();
     cluster.heartbeat(1);
     cluster.heartbeat(3);
-    // Broker 3 still sends heartbeats, so only the controller endpoint of node 3 is unreachable.
-    report_connectivity(&mut cluster, 3, Connectivity::Unreachable);
-    report_connectivity(&mut cluster, 2, Connectivity::Unreachable);
+    report_connectivity(&mut cluster, 2, Connectivity::Disconnected);
+    assert_eq!(advance(&mut cluster, 0), Vec::<String>::new());
+    report_connectivity(&mut cluster, 2, Connectivity::Exited);
     let records = advance(&mut cluster, 0);
     assert_eq!(records.len(), 1, "{records:?}");
     assert!(is_fenced(&cluster, 2) && !is_fenced(&cluster, 3));
@@ -218,7 +218,8 @@ fn a_replica_that_stopped_with_all_others_stays_eligible() {
     let mut cluster = Cluster::started(MetadataVersion::V4_3_IV0, 2, "");
     cluster.create("t", 1, 2);
     cluster.restart();
-    report_connectivity(&mut cluster, 2, Connectivity::Unreachable);
+    report_connectivity(&mut cluster, 2, Connectivity::Disconnected);
+    report_connectivity(&mut cluster, 2, Connectivity::Exited);
     assert_eq!(advance(&mut cluster, 1_000), Vec::<String>::new());
     let registered: BrokerRegistrationResponse = cluster.request_response(registration(1, 2));
     assert_eq!(registered.error_code, 0);

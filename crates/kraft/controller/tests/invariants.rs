@@ -92,7 +92,7 @@ fn any_connectivity_change() -> impl Strategy<Value = Step> {
     let links = [
         Connectivity::Disconnected,
         Connectivity::Connected,
-        Connectivity::Unreachable,
+        Connectivity::Exited,
     ];
     let link = prop::sample::select(links.to_vec());
     (1..5i32, link).prop_map(|(broker, link)| {

@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{error, info};
 
-use crate::crash_check::{classify_disconnect, classify_refusal};
+use crate::crash_check::has_exited;
 use crate::election_wait;
 use crate::error::QuorumError;
 use crate::failover_log::FailoverLog;
@@ -267,7 +267,7 @@ impl Driver {
             Some(_) => {
                 self.skip_control_records(status.end.offset);
                 self.commit(status.high_watermark);
-                self.report_unreachable(&status);
+                self.report_unreachable(&status)?;
             }
             None => self.activate_if_caught_up(&status)?,
         }
@@ -367,34 +367,43 @@ impl Driver {
             let change = ConnectivityChange { node, connectivity };
             self.decide_internal(ControllerCall::ConnectivityChange(change))?;
         }
-        self.report_unreachable(status);
+        self.report_unreachable(status)
+    }
+
+    /// Reports the end of this node's own connections to newly unreachable nodes. The report is needed when the previous controller's
+    /// node crashes: the broker on that node never connected to this controller, so it has no connection to close.
+    fn report_unreachable(&mut self, status: &QuorumStatus) -> Result<(), QuorumError> {
+        let Some(active) = &mut self.active else {
+            return Ok(());
+        };
+        let previous = std::mem::replace(&mut active.unreachable, status.unreachable.clone());
+        for &node in status.unreachable.difference(&previous) {
+            if !self.controller.has_heartbeat_from(node) {
+                let connectivity = status.close_times.connectivity(&self.io, node);
+                let change = ConnectivityChange { node, connectivity };
+                self.check_exit(change);
+                self.decide_internal(ControllerCall::ConnectivityChange(change))?;
+            }
+        }
         Ok(())
     }
 
-    /// Reports newly unreachable nodes to the controller. The report is needed when the previous controller's node crashes:
-    /// the broker on that node never connected to this controller, so no closed connection reveals the crash.
-    fn report_unreachable(&mut self, status: &QuorumStatus) {
-        let Some(active) = &mut self.active else { return };
-        let previous = std::mem::replace(&mut active.unreachable, status.unreachable.clone());
-        for &node in status.unreachable.difference(&previous) {
-            if let Some(broker) = self.controller.image().cluster.broker(node).cloned() {
-                let (io, closes) = (self.io.clone(), status.close_times.clone());
-                let has_consent = self.controller.broker_without_consent(node).is_none();
-                let check = async move { classify_refusal(&io, &broker, &closes, has_consent).await };
-                self.report_later(node, check);
-            }
+    /// Probes a broker that has disconnected without consent to early failover, and reports if it has exited.
+    fn check_exit(&self, ConnectivityChange { node, connectivity }: ConnectivityChange) {
+        if connectivity == Connectivity::Disconnected
+            && self.active.is_some()
+            && let Some(broker) = self.controller.broker_without_consent(node).cloned()
+            && let Some(calls) = self.own_calls.upgrade()
+        {
+            let io = self.io.clone();
+            self.io.tasks.spawn(TaskKind::Client, async move {
+                if has_exited(&io, &broker).await {
+                    let connectivity = Connectivity::Exited;
+                    // An error means that the node stops.
+                    let _ = calls.send(ConnectivityChange { node, connectivity }.into()).await;
+                }
+            });
         }
-    }
-
-    /// Reports the result of a check of the node's listeners, if it has one.
-    fn report_later(&self, node: NodeId, check: impl Future<Output = Option<Connectivity>> + Send + 'static) {
-        let Some(calls) = self.own_calls.upgrade() else { return };
-        self.io.tasks.spawn(TaskKind::Client, async move {
-            if let Some(connectivity) = check.await {
-                // An error means that the node stops.
-                let _ = calls.send(ConnectivityChange { node, connectivity }.into()).await;
-            }
-        });
     }
 
     fn on_deadline(&mut self) -> Result<(), QuorumError> {
@@ -420,13 +429,8 @@ impl Driver {
             reply,
         }) = next
         {
-            if let ControllerCall::ConnectivityChange(change) = &request.call
-                && change.connectivity == Connectivity::Disconnected
-                && self.active.is_some()
-                && let Some(broker) = self.controller.broker_without_consent(change.node).cloned()
-            {
-                let io = self.io.clone();
-                self.report_later(change.node, async move { classify_disconnect(&io, &broker).await });
+            if let ControllerCall::ConnectivityChange(change) = request.call {
+                self.check_exit(change);
             }
             // Reject a request whose deadline has passed. The client has already seen the request fail, so it must not take
             // effect now.

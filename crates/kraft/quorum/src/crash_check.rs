@@ -1,4 +1,7 @@
 //! Distinguishes a node that has crashed from one that a firewall or a proxy has disconnected, and that still serves its clients.
+//!
+//! The proof of an exit has two parts (decision 12): the node has closed a connection in an orderly way, and afterwards one of its
+//! broker's listeners refuses connections and none accepts them.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -24,6 +27,15 @@ impl CloseTimes {
         let create = || Arc::new(CloseTime::new(io.clock.clone()));
         self.0.lock().entry(controller).or_insert_with(create).clone()
     }
+
+    /// Returns how the connections to a controller that now refuses them have ended.
+    pub(crate) fn connectivity(&self, io: &Io, controller: NodeId) -> Connectivity {
+        if self.of(io, controller).is_within(CLOSE_AGE_MAX) {
+            Connectivity::Disconnected
+        } else {
+            Connectivity::Reset
+        }
+    }
 }
 
 impl PartialEq for CloseTimes {
@@ -32,51 +44,19 @@ impl PartialEq for CloseTimes {
     }
 }
 
-/// Classifies a node whose controller port has refused a connection. Returns `None` if its broker is running, or, without
-/// its consent to early failover, if it may be running.
-pub(crate) async fn classify_refusal(
-    io: &Io,
-    broker: &BrokerRegistration,
-    closes: &CloseTimes,
-    has_consent: bool,
-) -> Option<Connectivity> {
-    let is_running = if has_consent {
-        is_listening(io, broker).await
-    } else {
-        classify_disconnect(io, broker).await.is_none()
-    };
-    if is_running {
-        None
-    } else if closes.of(io, broker.id).is_within(CLOSE_AGE_MAX) {
-        Some(Connectivity::Unreachable)
-    } else {
-        Some(Connectivity::Refused)
-    }
-}
-
-/// Classifies a broker that has closed its connections. Returns `None` unless a listener refuses connections and none accepts them.
-pub(crate) async fn classify_disconnect(io: &Io, broker: &BrokerRegistration) -> Option<Connectivity> {
+/// Returns whether a listener of the disconnected broker refuses connections and none accepts them.
+pub(crate) async fn has_exited(io: &Io, broker: &BrokerRegistration) -> bool {
     for delay in EXIT_PROBE_DELAYS {
         time::sleep(delay).await;
-        let results = probe_listeners(io, broker).await;
+        let mut results = Vec::new();
+        for listener in &broker.listeners {
+            results.push(probe(io, listener).await);
+        }
         if !results.contains(&Ok(())) && results.contains(&Err(ErrorKind::ConnectionRefused)) {
-            return Some(Connectivity::Exited);
+            return true;
         }
     }
-    None
-}
-
-/// Returns whether all listeners of the broker promptly accept a connection. One alone could be a proxy.
-async fn is_listening(io: &Io, broker: &BrokerRegistration) -> bool {
-    probe_listeners(io, broker).await.iter().all(Result::is_ok)
-}
-
-async fn probe_listeners(io: &Io, broker: &BrokerRegistration) -> Vec<Result<(), ErrorKind>> {
-    let mut results = Vec::new();
-    for listener in &broker.listeners {
-        results.push(probe(io, listener).await);
-    }
-    results
+    false
 }
 
 async fn probe(io: &Io, listener: &Endpoint) -> Result<(), ErrorKind> {
@@ -127,20 +107,17 @@ mod tests {
     }
 
     #[test]
-    fn one_open_listener_protects_a_broker_without_consent() {
+    fn one_open_listener_disproves_an_exit() {
         sim::run(1, |simulation| async move {
             let (open, closed) = (9092, 29092);
             let (controller, host) = (simulation.host("controller"), simulation.host("broker"));
             sim::serve_frames(&host.io(), open, |_| async { None });
-            for (ports, has_consent, expected) in [
-                (&[open][..], true, None),
-                (&[open, closed], true, Some(Connectivity::Refused)),
-                (&[open, closed], false, None),
-                (&[closed], false, Some(Connectivity::Refused)),
-            ] {
-                let (io, closes) = (controller.io(), CloseTimes::default());
-                let connectivity = classify_refusal(&io, &broker(ports), &closes, has_consent).await;
-                assert_eq!(connectivity, expected, "{ports:?} {has_consent}");
+            for (ports, expected) in [(&[open][..], false), (&[open, closed], false), (&[closed], true)] {
+                assert_eq!(
+                    has_exited(&controller.io(), &broker(ports)).await,
+                    expected,
+                    "{ports:?}"
+                );
             }
         });
     }

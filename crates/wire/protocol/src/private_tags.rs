@@ -30,6 +30,7 @@ private_tags! {
         /// An empty field of the response: the requested handover waits for proof that the other brokers are running.
         HANDOVER_PENDING_TAG = 0x4b61;
         /// An empty field by which a broker that takes only `acks=all` writes consents to early failover.
+        /// A controller that honors the consent has the field in its response.
         CONSENT_TAG = 0x4b70;
         /// An empty field by which a broker withdraws that consent. The response has the offset of the confirming record, as an INT64.
         WITHDRAWAL_TAG = 0x4b71;
