@@ -155,7 +155,7 @@ impl ConsumerMember {
         let heartbeat = self.next_heartbeat();
         let sent = self.world.moment();
         let Ok(reply) = self.send(&heartbeat).await else {
-            self.membership.mark_out_of_sync();
+            self.membership.record_unanswered_heartbeat();
             return true;
         };
         let code = reply.code;

@@ -29,6 +29,8 @@ pub struct Membership {
     /// The partitions not yet revoked; a superset of `assigned` during a revocation.
     owned: BTreeSet<TopicIdPartition>,
     view: CoordinatorView,
+    /// The joins without a response. Each can still reach the coordinator after its retry, and then raises the member epoch.
+    unanswered_joins: u32,
 }
 
 /// The member's knowledge of the state that the coordinator holds for it.
@@ -58,6 +60,7 @@ impl Membership {
             assigned: BTreeSet::new(),
             owned: BTreeSet::new(),
             view: CoordinatorView::default(),
+            unanswered_joins: 0,
         }
     }
 
@@ -119,6 +122,11 @@ impl Membership {
         } else {
             self.world.ownership.release_all(&self.holder())
         }
+    }
+
+    pub fn record_unanswered_heartbeat(&mut self) {
+        self.unanswered_joins += u32::from(self.epoch == 0);
+        self.mark_out_of_sync();
     }
 
     /// Records that a heartbeat got no response or a retriable error.
@@ -210,7 +218,9 @@ impl Membership {
     }
 
     pub fn handle_fencing(&mut self, code: ErrorCode) {
-        if self.is_state_certain() {
+        if code == ErrorCode::FENCED_MEMBER_EPOCH && self.unanswered_joins > 0 {
+            self.unanswered_joins -= 1;
+        } else if self.is_state_certain() {
             let message = format!(
                 "{:?} in epoch {} was fenced without cause: {code}",
                 self.holder(),
