@@ -35,6 +35,7 @@ pub struct RegisteredSchema {
     pub schema_type: Option<String>,
     pub references: Option<Vec<Reference>>,
     pub metadata: Option<Value>,
+    pub rule_set: Option<Value>,
     pub subject: Option<String>,
     pub version: Option<i32>,
     pub id: Option<i32>,

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use klamm_schema::{Envelope, Schema, SchemaId, SchemaType, Strictness};
+use serde_json::Value;
 
 use crate::client::require_id;
-use crate::{ErrorKind, RegistryClient, RegistryError};
+use crate::{ErrorKind, RegisteredSchema, RegistryClient, RegistryError};
 
 /// Converts the keys or values of one schema to JSON. Clones share the schema.
 #[derive(Clone, Debug)]
@@ -16,6 +17,8 @@ pub struct PayloadDecoder(Arc<Schema>);
 pub struct PayloadEncoder {
     id: i32,
     schema: Schema,
+    /// The name of a data contract rule that requires encryption, which only a serializer can perform.
+    encryption_rule: Option<String>,
 }
 
 impl PayloadDecoder {
@@ -48,33 +51,56 @@ impl PayloadEncoder {
             result => result?,
         };
         let id = require_id(registered.id)?;
-        let schema = client.compile(&registered).await?;
-        Ok(Some(Self { id, schema }))
+        Self::compile(client, id, &registered).await.map(Some)
     }
 
     /// Loads a schema by its ID. Even a caller that has just registered the schema needs this, because Protobuf message
     /// indexes refer to the stored text.
     pub async fn for_id(client: &RegistryClient, id: i32, subject: &str) -> Result<Self, RegistryError> {
         let registered = client.schema(SchemaId::Number(id), subject).await?;
-        let schema = client.compile(&registered).await?;
-        Ok(Self { id, schema })
+        Self::compile(client, id, &registered).await
+    }
+
+    async fn compile(client: &RegistryClient, id: i32, registered: &RegisteredSchema) -> Result<Self, RegistryError> {
+        Ok(Self {
+            id,
+            schema: client.compile(registered).await?,
+            encryption_rule: registered.rule_set.as_ref().and_then(find_encryption_rule),
+        })
     }
 
     /// Creates an encoder that only tests input, because its output has no valid ID.
     pub fn unregistered(schema: Schema) -> Self {
-        Self { id: 0, schema }
+        Self {
+            id: 0,
+            schema,
+            encryption_rule: None,
+        }
     }
 
     /// Encodes JSON text. `message_name` is the full name of a Protobuf message, by default the first one.
     pub fn encode(&self, json: &str, message_name: Option<&str>) -> Result<Vec<u8>, RegistryError> {
+        self.check_unencrypted()?;
         let encoded = self.schema.encode(json, message_name).map_err(RegistryError::invalid)?;
         Ok(encoded.with_prefix(self.id))
     }
 
     /// Encodes text that is in Avro's JSON encoding.
     pub fn encode_avro_json(&self, json: &str) -> Result<Vec<u8>, RegistryError> {
+        self.check_unencrypted()?;
         let encoded = self.schema.encode_avro_json(json).map_err(RegistryError::invalid)?;
         Ok(encoded.with_prefix(self.id))
+    }
+
+    fn check_unencrypted(&self) -> Result<(), RegistryError> {
+        let Some(rule) = &self.encryption_rule else {
+            return Ok(());
+        };
+        let reason = format!(
+            "the rule {rule} of schema {} requires encryption, so write these records with a serializer that executes it",
+            self.id
+        );
+        Err(RegistryError::new(ErrorKind::InvalidData, reason))
     }
 
     pub fn id(&self) -> SchemaId {
@@ -84,4 +110,15 @@ impl PayloadEncoder {
     pub fn schema_type(&self) -> SchemaType {
         self.schema.schema_type()
     }
+}
+
+/// Returns the name of the first enabled rule that encrypts fields or the payload in a write.
+fn find_encryption_rule(rule_set: &Value) -> Option<String> {
+    let lists = ["domainRules", "encodingRules"].map(|list| rule_set[list].as_array());
+    let rule = lists.into_iter().flatten().flatten().find(|rule| {
+        matches!(rule["type"].as_str(), Some("ENCRYPT" | "ENCRYPT_PAYLOAD"))
+            && rule["mode"] != "READ"
+            && rule["disabled"] != true
+    })?;
+    Some(rule["name"].to_string())
 }

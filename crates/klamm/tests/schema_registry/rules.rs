@@ -1,6 +1,6 @@
 //! Tests that serializers receive the rules of a data contract, and that no known field of a request is ignored.
 
-use klamm_testkit::RegistryApi;
+use klamm_testkit::{RegistryApi, failure_output, run_with_input, success_output};
 use serde_json::{Value, json};
 
 use super::registry_node::RegistryNode;
@@ -127,6 +127,30 @@ fn fields_that_cannot_be_applied_are_rejected() {
     assert_eq!(api.put("/config", &quoted), (200, json!({"validateNewSchemas": false})));
     let defaults = json!({"schema": schema(1), "schemaTagsToAdd": [], "propagateSchemaTags": false, "ruleSet": null});
     assert_eq!(register(api, "s", &defaults)["id"], 1);
+}
+
+#[test]
+fn the_tools_write_no_encrypted_field_in_clear_text() {
+    let node = RegistryNode::start("");
+    node.run("topics --create --topic customers");
+    let produce = || run_with_input(&mut node.node().tool("produce customers"), "{\"ssn\":\"1\"}\n");
+    let set_rules = |rules: Value| {
+        register(
+            &node.api,
+            "customers-value",
+            &json!({"schema": schema(1), "ruleSet": rules}),
+        )
+    };
+    for (list, rule_type) in [("domainRules", "ENCRYPT"), ("encodingRules", "ENCRYPT_PAYLOAD")] {
+        set_rules(json!({list: [rule("pii", rule_type)]}));
+        let error = failure_output(&produce());
+        assert!(error.contains("the rule \"pii\" of schema"), "{error}");
+    }
+    let mut disabled = rule("pii", "ENCRYPT");
+    disabled["disabled"] = json!(true);
+    set_rules(json!({"domainRules": [disabled]}));
+    success_output(&produce());
+    assert_eq!(node.run("get-offsets --topic customers").trim(), "customers:0:1");
 }
 
 #[track_caller]
