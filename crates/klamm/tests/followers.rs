@@ -76,11 +76,11 @@ impl Pair {
 
     /// Blocks every operation of the follower on the files whose path in its log directory starts with `prefix`.
     fn hang(&self, prefix: &str) {
-        fs::write(
-            self.path("fault"),
-            format!("hung {}/{prefix}", self.path("data-2").display()),
-        )
-        .unwrap();
+        self.set_fault(&format!("hung {}/{prefix}", self.path("data-2").display()));
+    }
+
+    fn set_fault(&self, line: &str) {
+        fs::write(self.path("fault"), line).unwrap();
         // The injector may use the previous content for 20 ms.
         let written_at = now();
         wait_until(|| now().ms_since(written_at) > 20);
@@ -236,6 +236,30 @@ fn blocked_segment_rolls_of_a_follower_do_not_block_other_topics() {
     pair.end_hang();
     pair.produce("rolling", PARTITIONS, &batches::keyless(now(), b"last"), -1);
     assert!(!pair.status().contains("has paused"));
+}
+
+/// A follower that waited for these syncs would lack the newest `acks=1` records when it becomes the leader.
+#[test]
+fn a_follower_rolls_without_waiting_for_a_sync() {
+    let Some(mut pair) = Pair::with_injector() else { return };
+    pair.create("t", 1, &[1, 2], &[("segment.ms", &HOUR_MS.to_string())]);
+    let write = |age_hours: i64| {
+        let batch = batches::keyless(now().plus_ms(-age_hours * HOUR_MS), b"1");
+        pair.produce("t", 1, &batch, -1);
+    };
+    write(6);
+    let dir = pair.path("data-2/t-0");
+    pair.set_fault(&format!("syncs {} {HOUR_MS}", dir.display()));
+    [4, 2, 0].into_iter().for_each(write);
+    let count = |suffix: &str| {
+        let names = fs::read_dir(&dir).unwrap().map(|file| file.unwrap().file_name());
+        names.filter(|name| name.to_str().unwrap().ends_with(suffix)).count()
+    };
+    assert_eq!((count(".log"), count(".unsynced.deleted")), (4, 3));
+    pair.cluster.nodes[1].kill();
+    pair.cluster.nodes[1].start();
+    wait_until(|| count(".unsynced.deleted") == 0);
+    assert_eq!(count(".log"), 4);
 }
 
 #[test]

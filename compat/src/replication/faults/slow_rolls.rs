@@ -21,7 +21,7 @@ const PARTITIONS: usize = 2000;
 const SYNC_DELAY: Duration = Duration::from_millis(20);
 const LATENCY_MAX: Duration = Duration::from_secs(1);
 const PROBE_INTERVAL: Duration = Duration::from_millis(20);
-/// The writes to the other topic continue for this long after the rolls, while the old segments' indexes are synced.
+/// The writes to the other topic continue for this long after the rolls, while the old segments are synced.
 const AFTERMATH: Duration = Duration::from_secs(5);
 /// Node N leads the partitions whose index modulo 3 is N - 1.
 const REPLICAS: [[i32; 3]; 3] = [[1, 2, 3], [2, 3, 1], [3, 1, 2]];

@@ -35,8 +35,6 @@ pub(crate) struct ActiveSegment {
     recent: RecentBatches,
     /// The position up to which writeback to disk has been started.
     writeback_position: u32,
-    /// The position up to which a sync has been started to shorten the sync of the roll. It proves no durability.
-    early_sync_position: u32,
     /// The bytes of earlier segments that were still dirty when the log rolled to this segment.
     pub(crate) inherited_dirty_bytes: u64,
 }
@@ -67,7 +65,6 @@ impl ActiveSegment {
     pub(crate) fn new(segment: Segment, options: SegmentOptions) -> Self {
         Self {
             writeback_position: segment.size,
-            early_sync_position: segment.size,
             inherited_dirty_bytes: 0,
             recent: RecentBatches::default(),
             segment,
@@ -155,12 +152,6 @@ impl ActiveSegment {
         Ok(())
     }
 
-    /// Removes the files that a failed [`Self::create`] left behind.
-    pub(crate) fn remove_files(dir: &PartitionDir, base_offset: Offset) -> Result<()> {
-        let mut files = FILES.into_iter().map(|kind| FileName::live(base_offset, kind));
-        files.try_for_each(|file| dir.remove(file))
-    }
-
     /// Closes the record file until it is needed again.
     pub(crate) fn close_file(&mut self) {
         self.segment.file.close();
@@ -229,35 +220,6 @@ impl ActiveSegment {
         let end = self.size.min(start.saturating_add(bytes_max));
         self.writeback_position = (end - end % WRITEBACK_ALIGNMENT).max(start);
         u64::from(start)..u64::from(self.writeback_position)
-    }
-
-    /// Returns whether the records should be synced now, while appends continue, so that the roll has little left to sync. They
-    /// are synced whenever they exceed the bytes that remain until the roll: at a half of the segment, at three quarters, and
-    /// so on. Makes no system call.
-    pub(crate) fn needs_early_sync(&self, config: &LogConfig) -> bool {
-        let unsynced_bytes = self.size.saturating_sub(self.early_sync_position);
-        unsynced_bytes >= EARLY_SYNC_BYTES_MIN.max(self.size / EARLY_SYNC_DIVISOR)
-            && unsynced_bytes >= self.bytes_until_roll(config)
-    }
-
-    pub(crate) fn start_early_sync(&mut self) {
-        self.early_sync_position = self.size;
-        self.writeback_position = self.writeback_position.max(self.size - self.size % WRITEBACK_ALIGNMENT);
-    }
-
-    /// Estimates the bytes that the segment will still receive. For `segment.ms`, it assumes a constant rate of appends.
-    fn bytes_until_roll(&self, config: &LogConfig) -> u32 {
-        let free_bytes = config.segment_bytes.saturating_sub(self.size);
-        let timestamps = self.segment.first_timestamp.get().zip(self.segment.max_timestamp.get());
-        let age_ms = timestamps.map_or(0, |(first, max)| max.timestamp.ms_since(*first));
-        let remaining_ms = config
-            .roll_ms()
-            .saturating_sub(self.roll_jitter_ms)
-            .saturating_sub(age_ms);
-        if age_ms <= 0 || remaining_ms > age_ms {
-            return free_bytes;
-        }
-        free_bytes.min((f64::from(self.size) * remaining_ms as f64 / age_ms as f64) as u32)
     }
 
     /// Updates the timestamps and indexes for an appended batch.
@@ -346,7 +308,6 @@ impl ActiveSegment {
             self.is_file_extended = false;
             self.segment.size = found.position;
             self.writeback_position = self.writeback_position.min(found.position);
-            self.early_sync_position = found.position;
         }
         if self.size == 0 {
             self.created = now;
@@ -409,16 +370,11 @@ impl ActiveSegment {
 
 /// Returns the temporary name for a file whose final name is still in use. The name has a base offset that no segment can
 /// have, and the `.deleted` suffix, so startup removes the file.
-const fn temporary_name(kind: FileKind) -> FileName {
+pub(crate) const fn temporary_name(kind: FileKind) -> FileName {
     FileName::live(Offset(i64::MAX), kind).in_state(FileState::Deleted)
 }
 
 /// Writeback ends at a multiple of this many bytes, which is a multiple of the page size.
 const WRITEBACK_ALIGNMENT: u32 = 256 << 10;
-/// Syncing fewer bytes takes about as long as syncing none.
-const EARLY_SYNC_BYTES_MIN: u32 = 1 << 20;
-/// An early sync also covers at least this fraction of the segment, which limits the syncs if `segment.ms` seems to be imminent
-/// for a long time, as it can with timestamps that are out of order.
-const EARLY_SYNC_DIVISOR: u32 = 256;
 /// The files that every new segment has.
 const FILES: [FileKind; 3] = [FileKind::Log, FileKind::OffsetIndex, FileKind::TimeIndex];

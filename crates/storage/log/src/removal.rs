@@ -52,7 +52,7 @@ pub enum TruncationReason {
     LeaderStart(Offset),
     /// Remote storage has the log's records up to this offset.
     RemoteEnd(Offset),
-    /// Recovery found an invalid batch at this offset.
+    /// Recovery found an invalid batch at this offset, or the end of an incomplete segment.
     InvalidBatch(Offset),
     /// The whole log is below this checkpointed log start offset.
     CheckpointedStart(Offset),

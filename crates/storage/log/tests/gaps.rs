@@ -1,5 +1,6 @@
 //! Tests that recovery keeps every valid record, as Kafka does, and that a power loss leaves no gap.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -243,29 +244,98 @@ fn a_lost_first_segment_does_not_advance_the_log_start_offset() {
     }
 }
 
+fn append_at(log: &mut PartitionLog, offset: i64) {
+    let mut builder = BatchBuilder::new(batches::replicated(Offset(offset), 0));
+    builder.push(NOW, None, Some(&[7; 400]));
+    log.append_as_follower(&builder.build(), LeaderEpoch(0)).unwrap();
+}
+
+fn stored_offsets(disk: &SimDisk) -> Vec<i64> {
+    let files = disk.list(Path::new(DIR)).unwrap().into_iter();
+    let segments = files.filter(|file| file.name.ends_with(".log"));
+    let bytes = Vec::from_iter(segments.flat_map(|file| disk.read(&Path::new(DIR).join(file.name)).unwrap()));
+    Vec::from_iter(Batches::new(&bytes).map(|batch| batch.unwrap().base_offset().0))
+}
+
+/// The second log has the gaps of a compacted leader. A kill comes first in some runs, and the checkpoint may be outdated.
 #[test]
 fn a_power_loss_leaves_a_prefix_of_the_log() {
-    for seed in 0..200 {
+    let mut lengths = BTreeSet::new();
+    for seed in 0..2000 {
+        let written = [[0, 1, 2, 3, 4, 5, 6], [0, 1, 9, 10, 20, 22, 30]][seed as usize % 2];
+        let (flushed, is_killed_first, has_checkpoint) =
+            (seed as usize / 2 % 8, seed / 16 % 2 == 0, seed / 32 % 2 == 0);
         let disk = SimDisk::new(seed);
         let mut log = open(&disk, OpenState::default()).unwrap();
         disk.make_durable();
-        for offset in 0..7 {
-            let mut builder = BatchBuilder::new(batches::replicated(Offset(offset), 0));
-            builder.push(NOW, None, Some(&[7; 400]));
-            log.append_as_follower(&builder.build(), LeaderEpoch(0)).unwrap();
+        for (index, offset) in written.into_iter().enumerate() {
+            append_at(&mut log, offset);
+            if index + 1 == flushed {
+                log.flush().unwrap();
+            }
         }
         assert_eq!(log.segments().count(), 4);
+        let state = unclean(if has_checkpoint { log.recovery_point().0 } else { 0 });
+        drop(log);
+        if is_killed_first {
+            open(&disk, state).unwrap();
+            assert_eq!(stored_offsets(&disk), written, "seed {seed}");
+        }
+        disk.lose_power();
+        let log = open(&disk, state).unwrap();
+        let offsets = stored_offsets(&disk);
+        assert!(written.starts_with(&offsets), "seed {seed}: {offsets:?}");
+        assert!(offsets.len() >= flushed, "seed {seed}: {offsets:?}");
+        assert!(offsets.last().is_none_or(|last| *last < log.log_end_offset().0));
+        lengths.insert(offsets.len());
+    }
+    assert_eq!(lengths, BTreeSet::from_iter(0..=7));
+}
+
+/// The recovery point is at the next segment, so only the marker makes recovery read the old one.
+#[test]
+fn the_indexes_of_a_marked_segment_are_rebuilt() {
+    let disk = SimDisk::new(1);
+    let mut log = open(&disk, OpenState::default()).unwrap();
+    (0..2).for_each(|offset| append_at(&mut log, offset));
+    log.flush().unwrap();
+    log.roll().unwrap();
+    drop(log);
+    let index = Path::new(DIR).join("00000000000000000000.timeindex");
+    let written = disk.read(&index).unwrap();
+    disk.replace(&index, &vec![0; written.len()]).unwrap();
+    assert_eq!(open(&disk, unclean(2)).unwrap().log_end_offset(), Offset(2));
+    assert_eq!(disk.read(&index).unwrap(), written);
+}
+
+#[test]
+fn the_marker_of_a_truncated_segment_does_not_end_the_log() {
+    for seed in 0..100 {
+        let disk = SimDisk::new(seed);
+        let mut log = open(&disk, OpenState::default()).unwrap();
+        disk.make_durable();
+        (0..3).for_each(|offset| append_at(&mut log, offset));
+        log.truncate_to(Offset(1), LeaderEnd(Offset(1))).unwrap();
+        log.roll().unwrap();
+        append_at(&mut log, 5);
+        log.flush().unwrap();
         drop(log);
         disk.lose_power();
-        let log = open(&disk, unclean(0)).unwrap();
-        let segments = disk
-            .list(Path::new(DIR))
-            .unwrap()
-            .into_iter()
-            .filter(|file| file.name.ends_with(".log"));
-        let bytes = Vec::from_iter(segments.flat_map(|file| disk.read(&Path::new(DIR).join(file.name)).unwrap()));
-        let offsets = Vec::from_iter(Batches::new(&bytes).map(|batch| batch.unwrap().base_offset().0));
-        assert_eq!(offsets, Vec::from_iter(0..log.log_end_offset().0), "seed {seed}");
-        assert!(offsets.len() >= 6, "seed {seed}");
+        open(&disk, unclean(0)).unwrap();
+        assert_eq!(stored_offsets(&disk), [0, 5], "seed {seed}");
+    }
+}
+
+/// A release that ignores markers may have deleted or compacted the segment since.
+#[test]
+fn a_marker_never_removes_flushed_records() {
+    for name in ["00000000000000000000.9999", "00000000000000000005.1"] {
+        for state in [unclean(9), unclean(21), after_shutdown(Offset(21))] {
+            let disk = disk_with(&WITH_GAPS);
+            let marker = Path::new(DIR).join(format!("{name}.unsynced.deleted"));
+            disk.replace(&marker, b"").unwrap();
+            assert_eq!(open(&disk, state).unwrap().log_end_offset(), Offset(21));
+            assert!(!disk.exists(&marker).unwrap());
+        }
     }
 }

@@ -24,13 +24,14 @@ use klamm_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Time
 
 #[test]
 fn a_disk_error_in_any_step_of_an_append_fails_the_log() {
-    let in_second_segment =
-        |op, file: &str| Fault::once(op, FaultKind::Io).on_path(format!("00000000000000000004.{file}"));
+    // A fault matches the temporary name under which the roll has opened the file.
+    let in_second_segment = |op, kind: &str| Fault::once(op, FaultKind::Io).on_path(format!(".{kind}.deleted"));
     // Each segment holds two batches. The log starts with one batch, and the first new batch duplicates it.
     for (fault, end) in [
         (Fault::once(DiskOp::Write, FaultKind::TornWrite), 2),
         (Fault::once(DiskOp::Write, FaultKind::OutOfDescriptors), 2),
         (in_second_segment(DiskOp::Open, "index"), 4),
+        (Fault::once(DiskOp::Rename, FaultKind::Io), 4),
         (in_second_segment(DiskOp::Write, "log"), 4),
         (in_second_segment(DiskOp::Sync, "log"), 6),
     ] {
@@ -176,7 +177,7 @@ fn a_rebuilt_index_survives_a_power_loss() {
 }
 
 #[test]
-fn indexes_before_the_recovery_point_are_durable() {
+fn the_indexes_of_a_segment_with_only_flushed_records_are_synced_after_its_roll() {
     for seed in 0..20 {
         let mut fixture = Fixture::seeded(
             seed,
@@ -196,6 +197,8 @@ fn indexes_before_the_recovery_point_are_durable() {
         fixture.fill(2);
         let durable = fixture.log.recovery_point();
         fixture.log.roll().unwrap();
+        let plan = fixture.log.start_flush_sealed().unwrap().unwrap();
+        fixture.log.finish_flush(&plan, plan.run()).unwrap();
         fixture.disk.lose_power();
         assert_eq!(durable, Offset(4));
         let names = fixture.names();

@@ -86,7 +86,7 @@ impl Retention {
             if let Some(Err(e)) = &removed {
                 self.failures.handle_maintenance_error(&partition, e);
             }
-            // A roll waits for this lock, so release it before the file system frees the space.
+            // A group commit waits for this lock, so release it before the file system frees the space.
             drop(files);
             drop(removed);
         }

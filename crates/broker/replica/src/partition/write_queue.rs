@@ -4,7 +4,7 @@
 //! queued, and its caller waits for the [`PendingWrite`]. The callers limit the queue: each waits before it submits more, and a
 //! write that its caller has abandoned is dropped.
 //!
-//! A queue moves to the threads for syncs when its next write needs one, so that rolls cannot occupy all writer threads.
+//! A queue moves to the threads for syncs when its next write may be as slow as one, so that rolls cannot occupy all writer threads.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -15,7 +15,6 @@ use std::thread;
 use klamm_io::{Blocking, WriteKind};
 use klamm_log::AppendSize;
 use klamm_types::LeaderEpoch;
-use parking_lot::MutexGuard;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::log_slot::{Access, BorrowedLog, LogSlot, ReturnedLog};
@@ -66,8 +65,8 @@ struct QueuedJob<F, T> {
 pub(super) struct AppendTurn<'a> {
     partition: &'a Partition,
     pub(super) state: StateGuard<'a>,
-    /// Held by an append that may sync, so that writeback cannot consume the error of that sync.
-    files: Option<MutexGuard<'a, ()>>,
+    /// Whether the append creates or renames files, which can take as long as a sync.
+    changes_files: bool,
 }
 
 impl<T> PendingWrite<T> {
@@ -285,23 +284,17 @@ impl<'a> AppendTurn<'a> {
         may_run.then_some(Self {
             partition,
             state,
-            files: None,
+            changes_files: false,
         })
     }
 
     /// Waits for the turn.
     pub(super) fn wait(blocking: Blocking, partition: &'a Partition, size: &AppendSize) -> Self {
-        let mut state = partition.wait_for_log(blocking);
-        let mut files = None;
-        if !fits(&state, size) {
-            drop(state);
-            files = Some(partition.disk_work.hold_files(blocking));
-            state = partition.wait_for_log(blocking);
-        }
+        let state = partition.wait_for_log(blocking);
         Self {
             partition,
+            changes_files: !fits(&state, size),
             state,
-            files,
         }
     }
 
@@ -316,14 +309,15 @@ impl<'a> AppendTurn<'a> {
         let Self {
             partition,
             state,
-            files,
+            changes_files,
         } = self;
         let disk = partition.disk();
         let mut log = BorrowedLog::take(partition, state, Access::Extend).ok_or(PartitionError::Offline)?;
         let throttle_ms = disk.admit(bytes, writer).ok_or(PartitionError::DiskFull)?;
-        let result = match files {
-            Some(_) => disk.health().track_sync(|| append(&mut log)),
-            None => disk.health().track(|| append(&mut log)),
+        let result = if changes_files {
+            disk.health().track_sync(|| append(&mut log))
+        } else {
+            disk.health().track(|| append(&mut log))
         };
         let state = log.give_back();
         partition.disk_work.queue(partition, &state);

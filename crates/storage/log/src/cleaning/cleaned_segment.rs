@@ -157,7 +157,7 @@ impl SegmentWriter {
         self.write_back().disk("write", &path())
     }
 
-    /// Writes the segment to the disk in steps. Otherwise its final sync would queue all of it in front of the syncs of rolls.
+    /// Writes the segment to the disk in steps. Otherwise its final sync would queue all of it in front of other syncs.
     fn write_back(&mut self) -> std::io::Result<()> {
         let end = u64::from(self.written) / WRITEBACK_BYTES * WRITEBACK_BYTES;
         if end > self.writeback.end {

@@ -128,8 +128,8 @@ impl PartitionLog {
         validator.clone()
     }
 
-    /// Returns whether an append only extends the active segment. Any other append rolls the log or creates files, and may
-    /// sync. Makes no system call.
+    /// Returns whether an append only extends the active segment. Any other append rolls the log or creates files.
+    /// Makes no system call.
     pub fn fits_active_segment(&self, size: &AppendSize) -> bool {
         if size.batches == 0 {
             return true;
@@ -151,7 +151,8 @@ impl PartitionLog {
         matches!(must_roll, Ok(false)) && matches!(active.can_index(&self.dir, size.batches), Ok(true))
     }
 
-    /// Returns whether an append may sync. Unlike a roll, creating the files of an empty log does not. Makes no system call.
+    /// Returns whether an append may sync the leader epochs, or roll the log, whose renames can wait for the file system's
+    /// journal. Makes no system call.
     pub fn append_may_sync(&self, size: &AppendSize) -> bool {
         !self.fits_active_segment(size) && (self.segments.active.size() > 0 || self.epochs.delays_next_append())
     }
@@ -283,9 +284,7 @@ impl Appender<'_> {
         if !must_roll {
             return Ok(());
         }
-        // The new segment must not become durable before the end of the current segment.
-        let flushed = self.flush_if_due();
-        let rolled = flushed.and_then(|()| self.log.roll_to(prepared.first_offset));
+        let rolled = log.roll_to(prepared.first_offset);
         if rolled.is_err() && has_epoch_regressed {
             self.log.epochs.restore_regression();
         }

@@ -141,6 +141,7 @@ impl PartitionLog {
             cleaned_segment::remove(&self.dir, base_offset)?;
             return Ok(false);
         }
+        self.sync_marked_segments(self.segments.sealed_end_offset(first + cleaned.replaced.len() - 1))?;
         let segment = Segment::open(base_offset, cleaned.files, self.dir.segment_options(&self.config))?;
         let files = cleaned_segment::FILES.map(|kind| FileName::live(base_offset, kind));
         let [log, indexes @ ..] = &files;

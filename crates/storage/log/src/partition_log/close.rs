@@ -46,8 +46,8 @@ impl ClosePlan {
         log.snapshots.write(&log.dir, &log.producers)?;
         log.segments.write_transaction_checksums(&log.dir)?;
         let was_open = log.segments.active.seal(&log.dir).map_err(LogError::into_retriable)?;
-        let first_dirty = if up_to > log.recovery_point() {
-            log.segments.first_index_from(log.recovery_point())
+        let first_dirty = if up_to > log.recovery_point() || log.needs_flush() {
+            log.first_unsynced_segment()
         } else {
             log.segments.sealed().len() + usize::from(!was_open)
         };
@@ -159,6 +159,10 @@ impl PartitionLog {
     /// Records the outcome of the plan. The log rejects all changes afterwards.
     pub fn finish_close(&mut self, plan: &ClosePlan, outcome: Result<()>) -> Result<()> {
         self.health.fail_on_disk_error(outcome)?;
+        // The removals need no sync, because the next start removes any marker that reappears.
+        self.roll_markers
+            .iter()
+            .try_for_each(|marker| marker.remove(&self.dir))?;
         self.flush_state.advance_recovery_point(plan.up_to);
         self.health.close("the log was closed");
         Ok(())

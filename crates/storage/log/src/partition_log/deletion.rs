@@ -230,6 +230,7 @@ impl RetentionPass<'_> {
             }
         }
         let start = log.segments.base_offset(count).unwrap_or(log.log_end_offset);
+        log.sync_marked_segments(start)?;
         if log.config.copying().is_none() {
             log.increment_log_start_offset(start, LogStartReason::Retention)?;
         } else if log

@@ -1,22 +1,18 @@
 //! Segment rolling and flushing.
 //!
-//! After a roll, the sealed segment's indexes and the directory must be synced. [`PartitionLog::needs_flush`] reports this, and the
-//! log's owner runs [`PartitionLog::start_flush_sealed`] on a disk thread. The recovery point therefore follows the active
-//! segment, and crash recovery reads little more than that segment.
-//!
-//! A recovered log is a prefix of what was written (decision 41), so a segment must never reach the disk before its predecessors.
-//! A roll therefore syncs the old segment's records and its directory entry before it creates the next segment. Appends wait for
-//! that sync, so disk threads sync the directory when a segment is half full, and the records repeatedly as the roll approaches.
+//! A roll does not sync. [`PartitionLog::needs_flush`] reports the sealed segment, and the log's owner runs
+//! [`PartitionLog::start_flush_sealed`] on a disk thread. The recovery point therefore follows the active segment, and crash
+//! recovery reads little more than that segment. Until that flush, the sealed segment has a [`RollMarker`].
 
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::Arc;
 
-use klamm_io::{Disk, FileHandle};
+use klamm_io::FileHandle;
 use klamm_types::Offset;
 
 use super::PartitionLog;
 use super::flush_state::FlushStart;
+use super::roll_markers::RollMarker;
 use crate::active_segment::ActiveSegment;
 use crate::error::{DiskContext, LogError, Result};
 use crate::leader_epochs::EpochsWrite;
@@ -26,7 +22,7 @@ use crate::partition_dir::PartitionDir;
 /// [`PartitionLog::finish_flush`] then advances the recovery point.
 #[derive(Debug)]
 pub struct FlushPlan {
-    disk: Arc<dyn Disk>,
+    dir: PartitionDir,
     files: Vec<FileHandle>,
     /// The write of the leader epoch checkpoint. It is part of the flush because recovery does not rebuild leader epochs
     /// below the recovery point.
@@ -34,8 +30,8 @@ pub struct FlushPlan {
     dirs: Vec<PathBuf>,
     /// The new recovery point.
     up_to: Offset,
-    /// The base offset of the active segment.
-    active: Offset,
+    /// The markers of the sealed segments among `files`.
+    markers: Vec<RollMarker>,
     truncations: u64,
     start: FlushStart,
     /// The offsets of the producer snapshots among `files`.
@@ -48,7 +44,8 @@ impl FlushPlan {
     fn prepare(log: &mut PartitionLog, segments: Range<usize>, up_to: Offset) -> Result<Self> {
         let mut files = Vec::new();
         let mut epochs = None;
-        if up_to > log.recovery_point() {
+        let markers = log.roll_markers_below(log.segments.base_offset(segments.end).unwrap_or(up_to));
+        if up_to > log.recovery_point() || !markers.is_empty() {
             for index in segments {
                 match log.segments.sealed().get(index) {
                     Some(sealed) => files.extend(sealed.handles(&log.dir)?),
@@ -65,12 +62,12 @@ impl FlushPlan {
         }
         let snapshots = log.snapshots.start_sync(&log.dir, &mut files)?;
         Ok(Self {
-            disk: log.dir.env.disk.clone(),
+            dir: log.dir.clone(),
             files,
             epochs,
             dirs: log.flush_state.unsynced_dirs(&log.dir),
             up_to,
-            active: log.segments.active_base_offset(),
+            markers,
             truncations: log.segments.truncations(),
             start: log.flush_state.start_flush(log.dir.env.clock.monotonic()),
             snapshots,
@@ -78,35 +75,22 @@ impl FlushPlan {
         })
     }
 
-    /// Adds the active segment if it is about to roll. The recovery point stays below it, because the roll would otherwise
-    /// have to sync the indexes too.
-    fn with_early_sync(mut self, log: &mut PartitionLog) -> Result<Self> {
-        if log.segments.active.needs_early_sync(&log.config) {
-            self.files.extend(log.segments.active.handle(&log.dir)?);
-            log.segments.active.start_early_sync();
-        }
-        Ok(self)
-    }
-
     /// Performs the syncs.
     ///
     /// # Errors
     /// Returns the first error. Data covered by a failed sync may never become durable.
     pub fn run(&self) -> Result<()> {
+        let disk = &*self.dir.env.disk;
         for file in &self.files {
-            file.sync_data().disk("sync a file in", self.dir())?;
+            file.sync_data().disk("sync a file in", self.dir.path())?;
         }
         if let Some(epochs) = &self.epochs {
-            epochs.run(&*self.disk)?;
+            epochs.run(disk)?;
         }
         for dir in &self.dirs {
-            self.disk.sync_dir(dir).disk("sync", dir)?;
+            disk.sync_dir(dir).disk("sync", dir)?;
         }
-        Ok(())
-    }
-
-    fn dir(&self) -> &std::path::Path {
-        self.dirs.first().map_or(std::path::Path::new(""), PathBuf::as_path)
+        RollMarker::remove_all(&self.markers, &self.dir)
     }
 }
 
@@ -165,32 +149,22 @@ impl PartitionLog {
             return Ok(());
         }
         self.segments.active.seal(&self.dir).map_err(LogError::into_retriable)?;
-        if self.recovery_point() >= base_offset {
-            // The recovery point already covers this segment, so recovery will start at the new segment and will not
-            // rebuild this segment's indexes. Sync this segment's files now.
-            for file in self.segments.active.handles(&self.dir)? {
-                file.sync_data().disk("sync a file in", self.dir.path())?;
-            }
-            // The directory may need a sync, because index files that were missing during recovery may have been created
-            // just now.
-            self.flush_state.record_dir_change();
-        } else if let Some(file) = self.segments.active.handle(&self.dir)? {
-            file.sync_data().disk("sync a file in", self.dir.path())?;
-        }
-        self.flush_state.sync_dir(&self.dir)?;
-        let mut next = match ActiveSegment::create(&self.dir, base_offset, self.dir.segment_options(&self.config)) {
-            Err(error) if error.is_shortage() => {
-                // Remove the partially created files. The current segment may grow far past this offset, and a startup that
-                // found the files would end the log here.
-                ActiveSegment::remove_files(&self.dir, base_offset)?;
-                self.flush_state.record_dir_change();
-                return Err(error.into_retriable());
-            }
-            created => created?,
+        let marker = RollMarker {
+            base_offset: self.segments.active_base_offset(),
+            size_bytes: self.segments.active.size(),
         };
+        self.flush_state.record_dir_change();
+        marker.create(&self.dir)?;
+        let options = self.dir.segment_options(&self.config);
+        let mut next = match ActiveSegment::create_temporary(&self.dir, base_offset, options) {
+            Err(error) => return marker.remove(&self.dir).and(Err(error)),
+            Ok(next) => next,
+        };
+        let renamed = next.rename_to_final(&self.dir);
+        self.health.fail_on_any_error(renamed)?;
         next.inherited_dirty_bytes = self.dirty_bytes();
         self.segments.push(next);
-        self.flush_state.record_dir_change();
+        self.roll_markers.push(marker);
         // A follower may roll to an offset beyond its log end offset when the leader's offsets have a gap. The gap counts
         // as replicated even if the following append fails.
         if std::mem::replace(&mut self.log_end_offset, base_offset) < base_offset {
@@ -212,33 +186,25 @@ impl PartitionLog {
     /// Returns the syncs that make all current records durable.
     pub fn start_flush(&mut self) -> Result<FlushPlan> {
         self.health.check()?;
-        let unflushed = self.segments.first_index_from(self.recovery_point())..self.segments.count();
+        let unflushed = self.first_unsynced_segment()..self.segments.count();
         let result = FlushPlan::prepare(self, unflushed, self.log_end_offset);
         self.health.fail_on_disk_error(result)
     }
 
-    /// Returns whether a background flush is needed, either so that a later append does not have to sync or to shorten
-    /// crash recovery. This check is cheap enough to call after every append.
+    /// Returns whether a sealed segment needs a background flush. This check is cheap enough to call after every append.
     pub fn needs_flush(&self) -> bool {
-        let next_roll_would_sync = || {
-            let is_half_full = self.segments.active.size() > self.config.segment_bytes / 2;
-            is_half_full && !self.flush_state.is_dir_synced()
-        };
-        self.recovery_point() < self.segments.active_base_offset()
-            || next_roll_would_sync()
-            || self.segments.active.needs_early_sync(&self.config)
+        self.recovery_point() < self.segments.active_base_offset() || !self.roll_markers.is_empty()
     }
 
-    /// Returns the syncs for the oldest unflushed sealed segments, and for an active segment that is about to roll. Repeat
-    /// until it returns `None`.
+    /// Returns the syncs for the oldest unflushed sealed segments. Repeat until it returns `None`.
     pub fn start_flush_sealed(&mut self) -> Result<Option<FlushPlan>> {
         if self.health.is_failed() || !self.needs_flush() {
             return Ok(None);
         }
-        let first = self.segments.first_index_from(self.recovery_point());
+        let first = self.first_unsynced_segment();
         let end = self.segments.sealed().len().min(first + FLUSH_SEGMENTS_MAX);
         let up_to = self.segments.base_offset(end).unwrap_or(self.recovery_point());
-        let result = FlushPlan::prepare(self, first..end, up_to).and_then(|plan| plan.with_early_sync(self));
+        let result = FlushPlan::prepare(self, first..end, up_to);
         self.health.fail_on_disk_error(result).map(Some)
     }
 
@@ -260,12 +226,8 @@ impl PartitionLog {
             if let Some(snapshots) = self.snapshots.allocated_mut() {
                 snapshots.finish_sync(&plan.snapshots);
             }
-            // If the log has rolled at `plan.up_to` since the flush started, the indexes of the newly sealed segment are
-            // still unsynced, so the recovery point must stay inside that segment. A power failure could zero the indexes,
-            // which would make retention consider the segment expired.
-            let is_rolled = plan.active < plan.up_to && self.segments.find(plan.up_to).is_some();
-            let up_to = plan.up_to - i64::from(is_rolled);
-            self.flush_state.advance_recovery_point(up_to);
+            self.untrack_roll_markers(&plan.markers);
+            self.flush_state.advance_recovery_point(plan.up_to);
             let recovery_point = self.recovery_point();
             self.segments
                 .discount_flushed_bytes(recovery_point, self.log_end_offset);

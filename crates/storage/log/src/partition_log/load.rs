@@ -17,6 +17,7 @@ use klamm_types::{Offset, TopicPartition, Uuid};
 use super::compaction_gaps::{self, CompactionGaps};
 use super::flush_state::FlushState;
 use super::producer_snapshots::{DERIVED_MARK, ProducerSnapshots};
+use super::roll_markers::RollMarker;
 use super::topic_id::TopicIdFile;
 use super::{LogHealth, LogSegments, PartitionLog, first_snapshot, misnamed_segments};
 use crate::active_segment::ActiveSegment;
@@ -129,6 +130,7 @@ impl PartitionLog {
         }
         let mut log = Self {
             flush_state: FlushState::new(state.recovery_point, dir.env.clock.monotonic()),
+            roll_markers: LazyBox::default(),
             deletions: LazyBox::default(),
             batch_validator: OnceLock::new(),
             has_dir: !is_deferred,
@@ -212,6 +214,7 @@ impl LogLoader<'_> {
             self.log.segments.set_transaction_checksums(checksums);
         }
         self.load_log_end(state.is_clean)?;
+        self.remove_obsolete_roll_markers()?;
         if self.has_file(compaction_gaps::FILE_NAME) {
             CompactionGaps::restore(self.log);
         }
@@ -275,6 +278,8 @@ impl LogLoader<'_> {
         if self.state.is_clean && log.config.tiering.is_none() {
             replace_lost_first_segment(&log.dir, &mut found, self.state.log_start_offset)?;
         }
+        self.load_roll_markers(&mut found)?;
+        let log = &mut *self.log;
         for (base_offset, files) in found {
             if files.log.is_some() {
                 let options = log.dir.segment_options(&log.config);
@@ -294,6 +299,56 @@ impl LogLoader<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Makes recovery start at the first segment that a crash has left unsynced. A marked segment that is missing altogether
+    /// is replaced with an empty one, in which recovery then ends the log.
+    fn load_roll_markers(&mut self, found: &mut BTreeMap<Offset, ListedFiles>) -> Result<()> {
+        if self.state.is_clean {
+            return Ok(());
+        }
+        for marker in self.listed_roll_markers() {
+            let next = found
+                .range(marker.base_offset + 1..)
+                .find(|(_, files)| files.log.is_some());
+            let Some(end) = next
+                .map(|(end, _)| *end)
+                .filter(|end| *end >= self.state.recovery_point)
+            else {
+                continue;
+            };
+            let files = found.entry(marker.base_offset).or_insert(ListedFiles::NONE);
+            if files.log.is_none() {
+                if end == self.state.recovery_point {
+                    continue;
+                }
+                let name = FileName::live(marker.base_offset, FileKind::Log);
+                self.log.dir.open(name, OpenMode::Create)?;
+                files.log = Some(0);
+            }
+            self.log.flush_state.truncate_to(marker.base_offset);
+            self.log.roll_markers.push(marker);
+        }
+        Ok(())
+    }
+
+    /// Keeps only the markers of the segments that are still sealed and complete after recovery.
+    fn remove_obsolete_roll_markers(&mut self) -> Result<()> {
+        let mut obsolete = self.listed_roll_markers();
+        let log = &mut *self.log;
+        obsolete.retain(|marker| {
+            let sealed = log.segments.sealed().iter();
+            let mut sizes = sealed.map(|segment| (segment.base_offset(), segment.size()));
+            !(log.roll_markers.contains(marker) && sizes.any(|size| size == (marker.base_offset, marker.size_bytes)))
+        });
+        log.untrack_roll_markers(&obsolete);
+        RollMarker::remove_all(&obsolete, &log.dir)
+    }
+
+    fn listed_roll_markers(&self) -> Vec<RollMarker> {
+        let mut markers = Vec::from_iter(self.listing.iter().filter_map(|entry| RollMarker::parse(&entry.name)));
+        markers.sort_unstable();
+        markers
     }
 
     fn load_log_end(&mut self, is_clean: bool) -> Result<()> {

@@ -41,6 +41,7 @@ mod reconciliation;
 mod recovery;
 mod replicated;
 mod retries;
+mod roll_markers;
 mod sealed_producers;
 mod segments;
 mod snapshot;
@@ -77,6 +78,7 @@ use self::producer_snapshots::ProducerSnapshots;
 pub use self::producers::ActiveProducer;
 pub use self::read::{FetchIsolation, LogReader, ReadInfo, ReadSearch, ReadStart};
 pub use self::reconciliation::{Reconciliation, ReconciliationStep};
+use self::roll_markers::RollMarker;
 pub use self::sealed_producers::{RebuiltSnapshot, SnapshotSync};
 pub use self::segments::LogSegments;
 pub use self::snapshot::{LogSnapshot, LogStatus};
@@ -112,6 +114,8 @@ pub struct PartitionLog {
     snapshots: LazyBox<ProducerSnapshots>,
     deletions: LazyBox<PendingDeletions>,
     flush_state: FlushState,
+    /// The sealed segments that await their flush, oldest first.
+    roll_markers: LazyBox<Vec<RollMarker>>,
     /// The offset up to which the log is compacted.
     cleaned_to: Option<Offset>,
     compaction_gaps: Option<Box<CompactionGaps>>,

@@ -2,8 +2,10 @@
 //! and its checksum is verified. The log is truncated before the first invalid batch, as in Kafka. Indexes, producer state,
 //! leader epochs and aborted transactions are rebuilt from the valid batches.
 //!
-//! Recovery does not interpret offsets that are missing between two segments. A power loss leaves no such gap in a log that Klamm
-//! wrote, and in any other log it looks the same as compaction.
+//! The log also ends in a segment that is shorter than its [roll marker](super::roll_markers) states. Recovery interprets no other
+//! gap between two segments, because it looks the same as compaction.
+
+use std::cmp::Ordering;
 
 use klamm_records::Batch;
 use klamm_types::{LeaderEpoch, Offset, Timestamp};
@@ -108,24 +110,38 @@ impl LogLoader<'_> {
             if let Some(offset) = read.scan.epoch_regression {
                 self.report_discontinuity(offset);
             }
-            if torn_bytes > 0 {
+            let is_last = self.is_incomplete(index, &read);
+            if is_last {
                 self.check_truncatable(index, durable)?;
                 tracing::warn!(
                     dir = %self.log.dir.path().display(), torn_bytes, next_offset = %expected,
-                    "found an invalid batch; truncating the log"
+                    "found an invalid batch or an incomplete segment; truncating the log"
                 );
                 // Drop the later segments before truncating this segment. If the process crashes in between, the next
                 // recovery truncates this segment again instead of seeing an offset gap.
                 self.drop_segments(index + 1)?;
             }
-            self.finish_segment(index, read)?;
-            if torn_bytes > 0 {
+            self.finish_segment(index, read, is_last)?;
+            if is_last {
                 break;
             }
         }
         let end = self.log.producers.end_offset();
         self.log.snapshots.remove_if(&self.log.dir, |offset| offset > end)?;
         Ok(true)
+    }
+
+    /// Returns whether the segment at `index` has lost records at its end. A marked segment of the right size can still have
+    /// the preallocated space that its roll has trimmed.
+    fn is_incomplete(&self, index: usize, read: &RecoveredSegment) -> bool {
+        let segments = &self.log.segments;
+        let mut markers = self.log.roll_markers.iter().rev();
+        let marker = markers.find(|marker| Some(marker.base_offset) == segments.base_offset(index));
+        match marker.map(|marker| read.scan.valid_bytes.cmp(&marker.size_bytes)) {
+            Some(Ordering::Equal) => false,
+            Some(Ordering::Less) if segments.sealed_end_offset(index) > self.state.recovery_point => true,
+            _ => read.torn_bytes > 0,
+        }
     }
 
     fn report_discontinuity(&mut self, offset: Offset) {
@@ -176,9 +192,9 @@ impl LogLoader<'_> {
     }
 
     /// Truncates the torn tail and installs the rebuilt indexes.
-    fn finish_segment(&mut self, index: usize, read: RecoveredSegment) -> Result<()> {
+    fn finish_segment(&mut self, index: usize, read: RecoveredSegment, has_lost_records: bool) -> Result<()> {
         let log = &mut *self.log;
-        if read.torn_bytes > 0 {
+        if has_lost_records {
             let end = read.scan.next_offset;
             log.announce_truncation(end, TruncationReason::InvalidBatch(end))?;
         }
@@ -223,10 +239,11 @@ impl LogLoader<'_> {
                     self.log.rebuild_producers(start)?;
                     let mut newest_epoch = LeaderEpoch::NONE;
                     let read = self.read_segment(index, &mut newest_epoch)?;
-                    if read.torn_bytes > 0 {
+                    let is_torn = read.torn_bytes > 0;
+                    if is_torn {
                         self.check_truncatable(index, self.log.recovery_point())?;
                     }
-                    self.finish_segment(index, read)?;
+                    self.finish_segment(index, read, is_torn)?;
                     self.log.producers = saved_producers;
                     self.log.snapshots.set_current_offset(saved_snapshot_offset);
                 }

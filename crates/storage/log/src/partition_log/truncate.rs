@@ -52,6 +52,7 @@ impl PartitionLog {
             // Complete the pending renames before changing any state, because they can run out of file descriptors. A retry
             // after a partial change would miss the truncated segments, and startup would load their files again.
             self.deletions.complete_renames(&self.dir)?;
+            self.sync_marked_segments(self.log_end_offset)?;
         }
         if let Some(sealed) = self.segments.sealed().get(index) {
             // Readers may still hold a reference to the sealed segment, so the log opens a new `Segment` instance as its
@@ -100,6 +101,7 @@ impl PartitionLog {
 
     fn reset_to(&mut self, offset: Offset) -> Result<()> {
         self.create_dir()?;
+        self.sync_marked_segments(self.segments.active_base_offset())?;
         // Create the new segment first, so that a full disk leaves the log unchanged. Its files keep temporary names until
         // the old segments are deleted, because startup would otherwise load the old and new segments as one log.
         let next = ActiveSegment::create_temporary(&self.dir, offset, self.dir.segment_options(&self.config))?;
