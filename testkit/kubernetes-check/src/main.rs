@@ -92,7 +92,6 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("chart deleting its last ready broker", safety::last_ready_broker),
     ("chart with an invalid property", safety::invalid_property),
     ("chart growing from one broker", safety::growth),
-    ("chart rolling back to 0.2.0", safety::rollback),
     ("strimzi layer", strimzi::run),
 ];
 

@@ -10,7 +10,7 @@ use super::control_plane::ControlPlane;
 use super::helm::{self, apply, deploy, wait_for_rollout};
 use super::namespace::Namespace;
 use super::traffic::Client;
-use super::{expect_failure, expect_text, scratch};
+use super::{expect_failure, expect_text};
 
 /// Two pods that return with empty volumes must not found a quorum, and the runbook must bring the records back.
 pub(super) fn lost_quorum(plane: &ControlPlane) -> Result<()> {
@@ -113,26 +113,6 @@ pub(super) fn growth(plane: &ControlPlane) -> Result<()> {
     apply(namespace, &format!(r"{VALUES} --set config.min\.insync\.replicas=3"))?;
     wait_for_rollout(namespace)?;
     expect_text(&client.run("topics --describe --topic new")?, "min.insync.replicas=3")
-}
-
-/// A rollback must not restore the initial controllers with which the start script of chart 0.2.0 founds a quorum.
-pub(super) fn rollback(plane: &ControlPlane) -> Result<()> {
-    const STATE: &str = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: klamm-state}\n\
-                         data: {controllerCount: '3', formed: 'false', initialControllers: '0@host:9093:id'}\n";
-    let namespace = &mut Namespace::create(plane, "rollback")?;
-    let chart = scratch("former-chart");
-    fs::create_dir_all(chart.join("templates"))?;
-    fs::write(
-        chart.join("Chart.yaml"),
-        "apiVersion: v2\nname: klamm\nversion: 0.2.0\n",
-    )?;
-    fs::write(chart.join("templates/state.yaml"), STATE)?;
-    helm::run(namespace, &format!("install klamm {}", chart.display()))?;
-    deploy(namespace, "--no-hooks --set brokers.replicas=1")?;
-    expect_failure(helm::run(namespace, "rollback klamm 1"), "immutable")?;
-    let state = plane.get(&namespace.path("configmaps/klamm-state"))?;
-    ensure!(state["data"]["initialControllers"].as_str() == Some(""), "{state}");
-    Ok(())
 }
 
 fn write_records(namespace: &Namespace<'_>, client: &Client) -> Result<()> {

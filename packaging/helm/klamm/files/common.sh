@@ -37,6 +37,7 @@ http_get() {
 # Runs one of Klamm's tools against the inter-broker listener, with the identity of the nodes.
 admin() {
   local properties=$RUNTIME/admin.properties
+  # A Job has no copy of its own.
   [ -f "$properties" ] || properties=$MOUNTS/chart/admin.properties
   local connection=(--bootstrap-server "$CHART_BROKERS" --command-config "$properties")
   case ${1:-} in

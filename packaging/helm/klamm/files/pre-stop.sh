@@ -6,7 +6,6 @@ source "$(dirname "$0")/common.sh"
 
 # Succeeds if the release's Service has been deleted. Unlike getent, bash distinguishes a missing name from a failure of DNS.
 is_uninstalled() {
-  [ -v CHART_SERVICE ] || return 1
   # shellcheck disable=SC2016 # the inner shell expands the argument
   [[ $(LC_ALL=C timeout 3 bash -c ': <>"/dev/tcp/$0./9092"' "$CHART_SERVICE" 2>&1) == *'Name or service not known'* ]]
 }

@@ -86,15 +86,12 @@ if [ -d "$MOUNTS/users" ]; then
   users=$(jaas_users users)
   write_secret users.jaas "$PLAIN_MODULE$users;"
 fi
-# The properties are in the pod's specification, so a restarted container keeps those of its revision. Only the pods of
-# chart 0.2.0 read them from the ConfigMap, which may already belong to a newer revision, so they reuse their file.
-[ -z "${CHART_ADMIN_PROPERTIES:-}" ] || write_secret admin.properties "$CHART_ADMIN_PROPERTIES"
-if [ -v CHART_PROPERTIES ] || [ ! -s "$PROPERTIES" ]; then
-  properties=${CHART_PROPERTIES:-$(<"$MOUNTS/chart/server.properties")}$'\n'$(node_properties)
-  write_secret server.properties "$properties"
-fi
+# The properties are in the pod's specification, so a restarted container keeps those of its revision.
+write_secret admin.properties "$CHART_ADMIN_PROPERTIES"
+properties=$CHART_PROPERTIES$'\n'$(node_properties)
+write_secret server.properties "$properties"
 # A restarted container keeps its address, unless Kubernetes has also replaced the pod's sandbox.
-if ((${CHART_DNS_CACHE_SECONDS:-0} > 0)) && [ ! -e "$RUNTIME/resolved-$CHART_POD_IP" ]; then
+if ((CHART_DNS_CACHE_SECONDS > 0)) && [ ! -e "$RUNTIME/resolved-$CHART_POD_IP" ]; then
   run_until_terminated wait_for_dns
 fi
 if ! is_formatted || [ -e "$PAUSE_FILE" ]; then

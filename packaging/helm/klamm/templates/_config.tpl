@@ -132,8 +132,6 @@ ssl.truststore.location=/mnt/klamm/tls/ca.crt
 
 {{/* The files of the ConfigMap. A change to any of them restarts the nodes. */}}
 {{- define "klamm.files" -}}
-server.properties: |
-  {{- include "klamm.serverProperties" . | nindent 2 }}
 admin.properties: |
   {{- include "klamm.adminProperties" . | nindent 2 }}
 {{ (.Files.Glob "files/*.sh").AsConfig }}

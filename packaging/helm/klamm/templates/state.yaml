@@ -1,9 +1,6 @@
 {{- /* Records the facts that later upgrades must respect, and rejects an upgrade that would break the cluster. */ -}}
 {{- $fullname := include "klamm.fullname" . -}}
-{{- $guard := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-state" $fullname) | dig "data" dict -}}
 {{- $installed := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-cluster" $fullname) | dig "data" dict -}}
-{{- /* Chart 0.2.0 records the facts in the ConfigMap that is now the guard. */ -}}
-{{- if hasKey $guard "controllerCount" }}{{ $installed = $guard }}{{ end -}}
 {{- $brokers := lookup "apps/v1" "StatefulSet" .Release.Namespace (printf "%s-broker" $fullname) -}}
 {{- $isFormed := or (eq (get $installed "formed") "true") (gt (dig "status" "readyReplicas" 0 $brokers | int) 0) -}}
 {{- if include "klamm.orphanedBrokers" . }}{{ $isFormed = true }}{{ end -}}
@@ -63,17 +60,3 @@ data:
   {{- if .Values.controllers.recovery }}
   recovery: "true"
   {{- end }}
----
-{{- /*
-The start script of chart 0.2.0 can found a second quorum if this ConfigMap lists initial controllers. A rollback restores that
-script and runs no hook of this chart, so only the API server can keep the list empty. The data must never change.
-*/}}
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  {{- include "klamm.metadata" (dict "root" . "suffix" "-state") | nindent 2 }}
-immutable: true
-data:
-  clusterId: {{ $fixed.clusterId | quote }}
-  formed: "true"
-  initialControllers: ""
