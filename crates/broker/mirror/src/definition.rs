@@ -25,8 +25,8 @@ pub struct Definition {
     pub start_time_ms: Option<i64>,
     /// Whether the mirror deletes the records below the source's log start offset.
     pub follows_log_start: bool,
-    /// The topics that follow the log start, or do not, regardless of `follows_log_start`. Release 0.3.0 cannot read this field.
-    #[serde(default, skip_serializing_if = "Filter::is_empty")]
+    /// The topics that follow the log start, or do not, regardless of `follows_log_start`.
+    #[serde(default)]
     pub log_start_topics: Filter,
     /// The limit on the rate at which all brokers together fetch from the source.
     pub bytes_per_second_max: Option<u64>,
@@ -161,10 +161,6 @@ impl Filter {
             include: vec![".*".to_owned()],
             exclude: Vec::new(),
         }
-    }
-
-    fn is_empty(&self) -> bool {
-        self.include.is_empty() && self.exclude.is_empty()
     }
 
     /// Returns the selected names that the patterns spell out.

@@ -57,7 +57,7 @@ pub enum SyncedKind {
     Group,
     ShareGroup,
     Acl,
-    /// A revocation of write access that the sync has copied. The value is its time, which only release 0.4.0 uses.
+    /// A revocation of write access that the sync has copied.
     Revocation,
 }
 
@@ -115,11 +115,6 @@ pub struct CutoverPoint {
     pub unproven: Option<Vec<Check>>,
     /// The offset after the last copied record.
     pub end_offset: i64,
-    /// The source's last known high watermark.
-    pub source_end_offset: Option<i64>,
-    /// Whether the promotion is unproven, for release 0.3.0.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_uncompared: bool,
     pub at_ms: i64,
     /// The revision of the promotion's [`RecordKey::PromotionAttempt`], or `None` after a promotion by release 0.5.0 or earlier.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -47,9 +47,14 @@ fn entries_have_stable_names() {
     let json = concat!(
         r#"{"source":{"address":"a:1"},"source_cluster_id":"c","topics":{"include":[".*"],"exclude":[]},"#,
         r#""groups":{"include":[".*"],"exclude":[]},"syncs_acls":false,"start_time_ms":null,"follows_log_start":false,"#,
+        r#""log_start_topics":{"include":[],"exclude":[]},"#,
         r#""bytes_per_second_max":null,"replication_factor":null,"is_paused":false}"#
     );
     let [existence, definition] = mirror(1).creation_entries();
+    // Release 0.5.0 omits an empty filter.
+    let stored = URL_SAFE_NO_PAD.encode(json.replace(r#""log_start_topics":{"include":[],"exclude":[]},"#, ""));
+    let parsed = Entry::parse(&format!("{MIRROR_STATE_PREFIX}definition.1.0.{stored}"));
+    assert_eq!(parsed.as_ref(), Some(&definition));
     let mut promoted = topic().with_max_message_bytes(None).with_state(PROMOTED).unwrap();
     promoted.source_topic_id = Some(Uuid::METADATA_TOPIC);
     let lease = Lease {
@@ -210,16 +215,6 @@ fn every_invalid_setting_is_named_without_credentials() {
     );
 }
 
-/// Returns a record as release 0.3.0 stores it.
-fn old_cutover_point() -> CutoverPoint {
-    CutoverPoint {
-        end_offset: 8,
-        source_end_offset: Some(9),
-        at_ms: 1,
-        ..CutoverPoint::default()
-    }
-}
-
 #[test]
 fn records_have_a_stable_encoding() {
     let key = topic().partition_key(2);
@@ -238,7 +233,11 @@ fn records_have_a_stable_encoding() {
         end_offset: 5,
         at_ms: 1,
     };
-    let point = old_cutover_point();
+    let point = CutoverPoint {
+        end_offset: 8,
+        at_ms: 1,
+        ..CutoverPoint::default()
+    };
     let partition = r#"{"mirror":1,"topic_id":"AAAAAAAAAAAAAAAAAAAABw","generation":0,"partition":2}"#;
     let mut history = History::default();
     for (record, expected) in [
@@ -258,7 +257,7 @@ fn records_have_a_stable_encoding() {
         ),
         (
             Record::cutover(key, &point),
-            r#"{"cutover":P}{"end_offset":8,"source_end_offset":9,"at_ms":1}"#,
+            r#"{"cutover":P}{"end_offset":8,"at_ms":1}"#,
         ),
         (
             Record::synced(MIRROR, SyncedKind::Group, "g", &6),
@@ -286,6 +285,13 @@ fn records_have_a_stable_encoding() {
         history.apply(Record::tombstone(key.clone()));
     }
     assert_eq!(history, History::default());
+}
+
+#[test]
+fn the_cutover_point_of_release_0_5_is_readable() {
+    let stored = r#"{"end_offset":8,"source_end_offset":9,"is_uncompared":true,"at_ms":1}"#;
+    let point: CutoverPoint = serde_json::from_str(stored).unwrap();
+    assert_eq!((point.end_offset, point.at_ms, point.unproven), (8, 1, None));
 }
 
 #[test]

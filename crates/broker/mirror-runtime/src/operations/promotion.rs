@@ -418,8 +418,6 @@ fn build_cutover_records(proof: &Proof, starts: &LogStarts, checklist: &Checklis
                     .copied(),
                 unproven: Some(unproven.clone()),
                 end_offset: report.high_watermark,
-                source_end_offset: Some(report.high_watermark),
-                is_uncompared: !unproven.is_empty(),
                 at_ms,
                 revision: Some(topic.entry.revision),
             };

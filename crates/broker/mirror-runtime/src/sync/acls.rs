@@ -61,7 +61,7 @@ pub(super) async fn sync(
         );
         round.outcome.notes.push(SyncFindingKind::Permission.finding(message));
     }
-    let records = revocations.add(&plan, &created, round.store.cluster().wall_ms());
+    let records = revocations.add(&plan, &created);
     if !round.is_dry_run {
         round.append_history(&records).await?;
         delete(round, &plan.deleted_allows).await?;

@@ -35,7 +35,7 @@ impl Revocations {
 
     /// Adds the revocations of `plan`, and returns the records to store before it is executed. A denial that arrives with or
     /// before the grant that it restricts is part of the source's policy, and no revocation.
-    pub fn add(&mut self, plan: &AclPlan, created: &BTreeSet<Acl>, now_ms: i64) -> Vec<Record> {
+    pub fn add(&mut self, plan: &AclPlan, created: &BTreeSet<Acl>) -> Vec<Record> {
         let is_revocation = |deny: &&Acl| {
             created
                 .iter()
@@ -47,7 +47,7 @@ impl Revocations {
         self.acls.extend(revoked.iter().copied().cloned());
         revoked
             .into_iter()
-            .map(|acl| Record::synced(self.mirror, SyncedKind::Revocation, &encode_acl(acl), &now_ms))
+            .map(|acl| Record::synced(self.mirror, SyncedKind::Revocation, &encode_acl(acl), &true))
             .collect()
     }
 
@@ -154,7 +154,7 @@ mod tests {
         let mut history = History::default();
         let load = |history: &History| Revocations::load(history, MirrorId(1)).unwrap();
         for (plan, created) in [(first, BTreeSet::new()), (second, [grant.clone()].into())] {
-            for record in load(&history).add(&plan, &created, 0) {
+            for record in load(&history).add(&plan, &created) {
                 history.apply(record);
             }
         }
