@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! crc u32                        CRC-32C of everything after it
-//! version i16                    0 if the two lists of version 1 are empty, so that older releases can read it
+//! version i16                    1; a snapshot of version 0 lacks the two marked lists
 //! topic ID                       of __remote_log_metadata
 //! partitions i32, then for each  next offset i64, last leader epoch i32
 //! discarded i32, then for each   segment ID (version 1)
@@ -52,22 +52,19 @@ impl Snapshot {
     pub fn encode(&self) -> Vec<u8> {
         let mut e = Encoder::new();
         e.i32(0);
-        let version = i16::from(!self.discarded.is_empty() || !self.deleted_topics.is_empty());
-        e.i16(version);
+        e.i16(VERSION);
         e.uuid(self.topic_id);
         e.i32(self.positions.len() as i32);
         for position in &self.positions {
             e.i64(position.next_offset.0);
             e.i32(position.last_epoch.0);
         }
-        if version >= 1 {
-            e.i32(self.discarded.len() as i32);
-            self.discarded.iter().for_each(|id| e.uuid(*id));
-            e.i32(self.deleted_topics.len() as i32);
-            for (id, offset) in &self.deleted_topics {
-                e.uuid(*id);
-                e.i64(offset.0);
-            }
+        e.i32(self.discarded.len() as i32);
+        self.discarded.iter().for_each(|id| e.uuid(*id));
+        e.i32(self.deleted_topics.len() as i32);
+        for (id, offset) in &self.deleted_topics {
+            e.uuid(*id);
+            e.i64(offset.0);
         }
         self.segments.iter().for_each(|segment| encode_segment(&mut e, segment));
         let mut bytes = e.into_vec();
@@ -82,7 +79,7 @@ impl Snapshot {
             return Err(RecordError::Invalid("the checksum does not match"));
         }
         let version = d.i16()?;
-        if !(0..=VERSION_MAX).contains(&version) {
+        if !(0..=VERSION).contains(&version) {
             return Err(RecordError::Invalid("unknown version"));
         }
         let topic_id = d.uuid()?;
@@ -116,6 +113,6 @@ impl Snapshot {
     }
 }
 
-const VERSION_MAX: i16 = 1;
+const VERSION: i16 = 1;
 const CRC_BYTES: usize = 4;
 const POSITION_BYTES: usize = 12;

@@ -68,8 +68,13 @@ fn a_snapshot_keeps_every_state_and_detects_corruption() {
         discarded: [].into(),
         deleted_topics: [].into(),
     };
-    assert_eq!(snapshot.encode()[4..6], [0, 0], "older releases read only version 0");
-    assert_eq!(Snapshot::decode(&snapshot.encode()).unwrap(), snapshot);
+    let bytes = snapshot.encode();
+    assert_eq!(bytes[4..6], [0, 1]);
+    assert_eq!(Snapshot::decode(&bytes).unwrap(), snapshot);
+    // Version 0 lacks the lengths of the two lists, which follow the positions.
+    let body = [&[0, 0], &bytes[6..50], &bytes[58..]].concat();
+    let version_0 = [&crc_fast::crc32_iscsi(&body).to_be_bytes()[..], &body].concat();
+    assert_eq!(Snapshot::decode(&version_0).unwrap(), snapshot);
     let snapshot = Snapshot {
         discarded: [Uuid([2; 16])].into(),
         deleted_topics: [(PARTITION.topic_id, Offset(70))].into(),
