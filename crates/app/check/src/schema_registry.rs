@@ -18,11 +18,11 @@ pub(super) fn check(config: &NodeConfig, report: &mut Report) {
     } else {
         (
             "rejects changes",
-            "In a mixed cluster, move the topic's replicas to current Klamm brokers, or set \
+            "In a mixed cluster, move the topic's replicas to Klamm brokers, or set \
              klamm.schema.registry.exclusive=true if no other registry will start.",
         )
     };
-    let problem = format!("While Apache Kafka or Klamm 0.2 leads {topic}, the schema registry {consequence}.");
+    let problem = format!("While Apache Kafka leads {topic}, the schema registry {consequence}.");
     report.warning(Area::Configuration, problem, Some(remedy));
 }
 

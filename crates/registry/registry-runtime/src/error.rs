@@ -13,7 +13,7 @@ pub enum StoreError {
     Client(ClientError),
     #[error(
         "the broker's own principal was denied ({0}), not the client's; remove its Deny ACL, and set \
-         klamm.schema.registry.topic on the controllers too. Nodes that run Apache Kafka or Klamm 0.3 also require Describe on \
+         klamm.schema.registry.topic on the controllers too. Nodes that run Apache Kafka also require Describe on \
          the cluster, the registry's group and __consumer_offsets, and Create, Read, Write and DescribeConfigs on the schemas topic"
     )]
     Denied(ErrorCode),
@@ -30,8 +30,8 @@ pub enum StoreError {
     )]
     ForeignRegistry(String),
     #[error(
-        "broker {0} leads the schemas topic and runs Apache Kafka or Klamm before 0.3, where a delayed write could \
-         overwrite a schema of another registry; move the leadership to a current Klamm broker, or set \
+        "broker {0} leads the schemas topic and runs Apache Kafka, where a delayed write could \
+         overwrite a schema of another registry; move the leadership to a Klamm broker, or set \
          klamm.schema.registry.exclusive=true if no other registry will start"
     )]
     UnsupportedLeader(i32),

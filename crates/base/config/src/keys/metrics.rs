@@ -103,8 +103,8 @@ keys! {
     KLAMM_SCHEMA_REGISTRY_TOPIC: String = low("klamm.schema.registry.topic", "_schemas").internal();
     /// Group ID of any other schema registry that uses the same topic, like its schema.registry.group.id.
     KLAMM_SCHEMA_REGISTRY_GROUP_ID: String = low("klamm.schema.registry.group.id", "schema-registry").internal();
-    /// Declares that no other schema registry will start on the topic, which allows changes while Apache Kafka or
-    /// Klamm 0.2 leads it.
+    /// Declares that no other schema registry will start on the topic, which allows changes while Apache Kafka
+    /// leads it.
     KLAMM_SCHEMA_REGISTRY_EXCLUSIVE: bool = low("klamm.schema.registry.exclusive", "false").internal();
     /// Offset before which the records of the schema registry's topic are known to be deleted, and their schemas lost.
     KLAMM_SCHEMA_REGISTRY_ACCEPTED_START_OFFSET: i64 =
