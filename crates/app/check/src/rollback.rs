@@ -39,7 +39,7 @@ pub(super) fn check(
         }
     }
     if config.is_broker() && release < MetadataVersion::V3_5_IV0 {
-        let problem = "That release may be unable to load the offsets that Klamm 0.2.0 or Kafka 4.x stored.";
+        let problem = "That release may be unable to load offsets in record version 4, which Kafka 4.x stores.";
         let remedy = "If a broker has warned about such offsets, see 'Rolling back to Kafka' in the manual.";
         report.warning(Area::Rollback, problem, Some(remedy));
     }

@@ -67,7 +67,7 @@ fn redpandas_unlimited_tombstone_retention_is_translated_and_tiering_is_named() 
         .assert_contains("delete.retention.ms=3153600000000");
 }
 
-/// Release 0.4.0 returns no records while it swaps a segment.
+/// A source can return no records below its high watermark, for example while it reads remote storage.
 #[test]
 fn empty_responses_of_a_compacted_source_skip_no_record() {
     let source = Site::unformatted();

@@ -26,7 +26,7 @@ pub(super) struct BrokerStatus {
     pub(super) address: String,
     pub(super) rack: Option<String>,
     pub(super) state: BrokerState,
-    /// The implementation and its version, such as `Klamm 0.2.0` or `Kafka 4.3`.
+    /// The implementation and its version, such as `Klamm 0.5.0` or `Kafka 4.3`.
     pub(super) version: Option<String>,
     pub(super) disks: Vec<DiskStatus>,
     /// The reason why the broker or its disks could not be queried.

@@ -246,7 +246,7 @@ fn metadata_change(
     })
 }
 
-const ROLLBACK_WARNING: &str = "this partition has offsets in record version 4, from Klamm 0.2.0 or Kafka 4.x. Kafka 3.3 and \
+const ROLLBACK_WARNING: &str = "this partition has offsets in record version 4, as Kafka 4.x writes them. Kafka 3.3 and \
     3.4 may fail to load it, and all its groups would lose their offsets. Before a rollback to those releases, set \
     max.compaction.lag.ms=60000 on __consumer_offsets and let every group commit all its offsets twice, over a minute \
     apart (for a stopped group: klamm consumer-groups --reset-offsets --to-current --all-topics --execute --group ID). \
