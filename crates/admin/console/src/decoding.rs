@@ -153,7 +153,7 @@ impl<'a> RecordDecoder<'a> {
 
 const INPUT_BYTES_MAX: usize = 1 << 20;
 /// The time for schema lookups and decoding, in addition to the time for which a page reads records.
-const TIME_MAX: Duration = Duration::from_secs(5);
+pub(crate) const TIME_MAX: Duration = Duration::from_secs(5);
 const TIME_IS_UP: &str = "This page reached its time limit for decoding and for requests to the schema registry.";
 /// The time after which a decoder lets the other pages run.
 const TURN_MAX: Duration = Duration::from_millis(10);

@@ -162,6 +162,6 @@ const LOGIN_SECONDS: u32 = 600;
 /// Browsers drop a cookie of more than 4,096 bytes.
 const NEXT_BYTES_MAX: usize = 3000;
 const CALLS_MAX: usize = 16;
-/// The sum of both timeouts is below the timeout of an HTTP connection.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(12);
 const TIMEOUT: Duration = Duration::from_secs(15);
+const _: () = assert!(QUEUE_TIMEOUT.as_millis() + TIMEOUT.as_millis() < klamm_http::FIRST_REQUEST_TIMEOUT.as_millis());

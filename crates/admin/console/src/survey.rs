@@ -162,7 +162,7 @@ const WAIT_MAX: Duration = Duration::from_millis(80);
 const IDLE_FACTOR: u32 = 4;
 /// The maximum idle time between runs. The limit exists because a very slow run usually means that a broker is hung, and
 /// that broker's state should be checked again soon.
-const IDLE_MAX: Duration = Duration::from_secs(8);
+pub(crate) const IDLE_MAX: Duration = Duration::from_secs(8);
 /// The age at which a page marks a result as stale.
 const STALE_AGE: Duration = Duration::from_secs(10);
 const BACKGROUND_INTERVAL: Duration = Duration::from_secs(60);

@@ -286,6 +286,7 @@ const CALLERS_MAX: usize = 64;
 const SILENCE: Duration = Duration::from_millis(300);
 /// The time after which a controller that has sent nothing counts as a running node.
 const REPORT_WAIT: Duration = Duration::from_secs(1);
+const _: () = assert!(REPORT_WAIT.as_millis() > SILENCE.as_millis());
 const TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The time for which the first voter waits for a minority of the voters. It covers the start of a JVM.

@@ -181,5 +181,6 @@ pub(crate) fn advertised_listeners(
 
 /// How long a forwarded client request waits for a controller, as in Kafka.
 pub(crate) const FORWARDING_RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+const _: () = assert!(FORWARDING_RETRY_TIMEOUT.as_millis() <= klamm_controller::FORWARDING_MS_MAX as u128);
 /// How long a controller registration request waits for the active controller.
 const REGISTRATION_RETRY_TIMEOUT: Duration = Duration::from_secs(5);

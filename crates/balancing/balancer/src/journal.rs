@@ -301,7 +301,7 @@ fn split_first(text: &str) -> (&str, Option<&str>) {
 /// The interval between a run's heartbeats. It is long because Apache Kafka logs its whole configuration for each one.
 pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(120);
 /// The age of the last heartbeat at which a run counts as dead.
-const LEASE_MS: u64 = 360_000;
+const LEASE_MS: u64 = 3 * HEARTBEAT_INTERVAL.as_millis() as u64;
 /// The time for which a cancellation suspends the continuous balancer, so that the operator can change its settings.
 const SUSPENSION_MS: u64 = 3_600_000;
 

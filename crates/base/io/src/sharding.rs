@@ -148,7 +148,7 @@ thread_local! {
 static THREADS: AtomicUsize = AtomicUsize::new(0);
 /// A node has several thread pools, and the threads of each take stripes.
 const STRIPES_PER_CORE: usize = 4;
-const STRIPES_MAX: usize = 256;
+pub const STRIPES_MAX: usize = 256;
 const SHARDS_PER_STRIPE: usize = 2;
 
 #[cfg(test)]

@@ -225,4 +225,4 @@ async fn wait_until_fenced(metadata: MetadataCache, broker: NodeId, epoch: Broke
 
 /// The timeout for querying one leader for unread records. It is well below the usual metrics scrape timeout of ten
 /// seconds.
-const UNREAD_QUERY_TIMEOUT: Duration = Duration::from_secs(4);
+pub const UNREAD_QUERY_TIMEOUT: Duration = Duration::from_secs(4);

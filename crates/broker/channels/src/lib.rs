@@ -7,6 +7,6 @@ mod broker_channels;
 mod cluster;
 mod stored_names;
 
-pub use broker_channels::BrokerChannels;
+pub use broker_channels::{BrokerChannels, UNREAD_QUERY_TIMEOUT};
 pub use cluster::{Cluster, check_action, no_error};
 pub use stored_names::{NameChange, retriable_config_error};

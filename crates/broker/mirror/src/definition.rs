@@ -253,5 +253,6 @@ const REPARTITION_SUFFIXES: [&str; 3] = [
     "-subscription-response-topic",
 ];
 const NAME_BYTES_MAX: usize = 100;
-/// A config name has at most 32,767 bytes, and base64 adds a third.
+/// A config name has at most 32,767 bytes. Base64 adds a third, and the other parts of the name less than 100 bytes.
 const JSON_BYTES_MAX: usize = 24_000;
+const _: () = assert!(JSON_BYTES_MAX.div_ceil(3) * 4 + 100 <= i16::MAX as usize);

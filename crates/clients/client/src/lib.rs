@@ -91,6 +91,7 @@ pub use partitioner::{Partitioner, murmur2, partition_for_key};
 pub use peer_check::PeerCheck;
 pub use producer::{Delivery, Producer, ProducerConfig, ProducerRecord, RecordMetadata};
 pub use reachability_probe::ReachabilityProbe;
+pub use read_buffer::TRUSTED_BYTES_MAX;
 pub use refusal_deadline::RefusalDeadline;
 pub use retry::Retry;
 pub use security::ClientSecurity;

@@ -21,7 +21,8 @@ pub(crate) fn reserve(buffer: &mut BytesMut, retained_bytes_max: usize) {
 
 const READ_BYTES_MIN: usize = 16 << 10;
 pub(crate) const READ_BYTES_MAX: usize = 1 << 20;
-const TRUSTED_BYTES_MAX: usize = 16 << 20;
+/// A frame of up to this size is allocated in one step.
+pub const TRUSTED_BYTES_MAX: usize = 16 << 20;
 
 #[cfg(test)]
 mod tests {

@@ -173,7 +173,7 @@ fn read_first_offset(region: &FileRegion, position: u64, header: &BatchHeader) -
     Ok(batch.first_offset())
 }
 
-/// The maximum number of batches per read. At the minimum batch size, this corresponds to about 2 MB of log data.
+/// The maximum number of batches per read. At the minimum batch size, this corresponds to about 1.4 MB of log data.
 const BATCHES_MAX: usize = 20_000;
 
 #[cfg(test)]

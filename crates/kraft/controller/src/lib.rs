@@ -59,7 +59,8 @@ pub use mirror_revisions::check_mirror_revisions;
 pub use placement::{UsableBroker, place};
 pub use random::Random;
 pub use request::{
-    Connectivity, ConnectivityChange, ControllerCall, ControllerRequest, ControllerResponse, RequestContext,
+    Connectivity, ConnectivityChange, ControllerCall, ControllerRequest, ControllerResponse, FORWARDING_MS_MAX,
+    RequestContext,
 };
 
 /// The most records that one request of a client may write.

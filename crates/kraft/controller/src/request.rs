@@ -231,4 +231,4 @@ impl ControllerCall {
 
 /// The client timeout assumed for requests that have no timeout field. No broker keeps forwarding a request for longer than
 /// this timeout.
-const FORWARDING_MS_MAX: i32 = 60_000;
+pub const FORWARDING_MS_MAX: i32 = 60_000;

@@ -471,6 +471,9 @@ const HEARTBEAT_GAP_MS_MAX: i64 = 2_300;
 const HANDOVER_PROOF_MS: i64 = 3_500;
 /// A longer gap between two decisions shows that the controller was starved, because each metadata fetch is a decision.
 const OBSERVATION_GAP_MS_MAX: i64 = 1_000;
+const _: () = assert!(FETCH_INTERVAL_MS < FETCH_GAP_MS_MAX);
+const _: () = assert!(FETCH_INTERVAL_MS < OBSERVATION_GAP_MS_MAX);
+const _: () = assert!(HEARTBEAT_GAP_MS_MAX < HANDOVER_PROOF_MS);
 const RECHECK_MS_MIN: i64 = 50;
 const METADATA_PROGRESS_MS_MAX: i64 = 3_000;
 /// A short session timeout does not shorten the time that a broker needs to apply a large change.

@@ -600,4 +600,4 @@ const CALLS_PER_BATCH_MAX: usize = 256;
 /// No further request is added to a batch that has this many records.
 const RECORDS_PER_BATCH_MAX: usize = 10_000;
 /// The maximum number of uncommitted batches. Must be below the capacity of the quorum's queue.
-const IN_FLIGHT_MAX: usize = 8;
+pub(crate) const IN_FLIGHT_MAX: usize = 8;

@@ -194,4 +194,4 @@ impl QuorumHandle {
 }
 
 /// The timeout for a leadership handover. It is longer than the quorum task's own wait for a successor.
-const HANDOVER_WAIT_MAX: Duration = Duration::from_secs(5);
+pub(crate) const HANDOVER_WAIT_MAX: Duration = Duration::from_secs(5);

@@ -148,7 +148,7 @@ impl Table {
 }
 
 /// The time limit for the first request to arrive and, without keep-alive, for its response to be sent.
-const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+pub const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// A connection closes after a whole interval without a request. The interval exceeds the idle timeouts of most HTTP clients,
 /// so that a client rarely sends a request on a closing connection.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(120);

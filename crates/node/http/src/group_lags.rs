@@ -189,6 +189,7 @@ const GROUP_ID_BYTES_MAX: usize = 512;
 const CACHE_DURATION: Duration = Duration::from_secs(1);
 /// The time limit of a refresh. It is below the common scrape timeout of ten seconds.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(7);
+const _: () = assert!(REFRESH_TIMEOUT.as_millis() > klamm_channels::UNREAD_QUERY_TIMEOUT.as_millis());
 
 #[cfg(test)]
 mod tests {

@@ -14,7 +14,7 @@ mod prometheus;
 mod strimzi_agent;
 mod strimzi_reporter;
 
-pub use connections::ConnectionPolicy;
+pub use connections::{ConnectionPolicy, FIRST_REQUEST_TIMEOUT};
 pub use cross_site::{has_remote_host, is_cross_site};
 pub use group_lags::{DiskHangCheck, GroupLags};
 pub use listener::{HttpBindError, HttpListener};

@@ -186,7 +186,9 @@ impl Barrier {
 const LEASE: Duration = Duration::from_millis(5);
 /// The allowance for clocks that run at different rates.
 const LEASE_DRIFT_MAX: Duration = Duration::from_millis(1);
-const TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 const ROUND_TIMEOUT: Duration = Duration::from_secs(4);
+const _: () = assert!(ROUND_TIMEOUT.as_millis() < TIMEOUT.as_millis());
+const _: () = assert!(ROUND_TIMEOUT.as_millis() > crate::cluster::PROOF_TIMEOUT.as_millis());
 const TRY_TIMEOUT: Duration = Duration::from_millis(250);
 const OUTAGE_RECHECK: Duration = Duration::from_secs(2);

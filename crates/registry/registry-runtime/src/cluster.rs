@@ -157,4 +157,4 @@ fn election_candidates(image: &MetadataImage, partition: &PartitionRegistration)
 
 /// The time that the replicas have to respond before the controller is queried as well.
 const CONTROLLER_PROOF_DELAY: Duration = Duration::from_millis(100);
-const PROOF_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const PROOF_TIMEOUT: Duration = Duration::from_secs(3);

@@ -199,7 +199,7 @@ impl Replay {
 }
 
 /// The time without writes after a foreign record. A registry that has lost its group membership may still be writing.
-const FOREIGN_BACKOFF: Duration = Duration::from_secs(3);
+pub(crate) const FOREIGN_BACKOFF: Duration = Duration::from_secs(3);
 /// The bits of a producer ID that a mirror changes (decision 35).
 const MIRROR_TAG_MASK: i64 = (1 << 62) - (1 << 40);
 /// Stands in for the records of an undecodable batch.

@@ -318,6 +318,10 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 /// The time for which the other nodes wait after a claim.
 const CLAIM_DURATION: Duration = Duration::from_secs(1);
 const RECOVERY_DELAY: Duration = Duration::from_secs(2);
+const _: () = assert!(
+    TIMEOUT.as_millis()
+        > crate::barrier::TIMEOUT.as_millis() + crate::replay::FOREIGN_BACKOFF.as_millis() + RECOVERY_DELAY.as_millis()
+);
 const CLAIM_JITTER_MS: u64 = 4;
 const REPAIR_INTERVAL: Duration = Duration::from_millis(250);
 /// The additional wait after an attempt that appended no record.

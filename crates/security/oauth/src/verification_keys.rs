@@ -161,7 +161,7 @@ pub(crate) async fn read_file(io: &Io, path: &Arc<Path>) -> Result<Vec<u8>, OAut
 }
 
 const LOGGER: &str = "org.apache.kafka.common.security.oauthbearer.internals.secured.RefreshingHttpsJwks";
-/// The refresh interval for a key set in a file. TLS certificate files are checked at the same interval.
+/// The refresh interval for a key set in a file.
 const FILE_REFRESH: Duration = Duration::from_secs(30);
 const FILE_REFRESH_MIN: Duration = Duration::from_secs(1);
 const HTTP_REFRESH_MIN: Duration = Duration::from_secs(10);

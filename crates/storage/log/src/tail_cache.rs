@@ -203,6 +203,7 @@ const APPEND_BYTES_MAX: usize = 8 << 10;
 /// The size limit of one tail. Larger regions are sent with `sendfile`.
 pub(crate) const TAIL_BYTES_MAX: usize = 32 << 10;
 const CACHE_BYTES_MAX: usize = 16 << 20;
+const _: () = assert!(APPEND_BYTES_MAX <= TAIL_BYTES_MAX && TAIL_BYTES_MAX <= CACHE_BYTES_MAX);
 
 #[cfg(test)]
 mod tests {

@@ -159,6 +159,9 @@ fn contains(text: &str, lowercase_part: &str) -> bool {
 const ROWS: usize = 100;
 /// The time after which a search starts no further span.
 const SEARCH_TIME: Duration = Duration::from_secs(2);
-/// The time after which a search abandons its span. With [`WAIT_MAX`], it must stay below the HTTP connection timeout.
+/// The time after which a search abandons its span.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(15);
 const WAIT_MAX: Duration = Duration::from_secs(5);
+const _: () = assert!(SEARCH_TIME.as_millis() < SEARCH_TIME_MAX.as_millis());
+const _: () =
+    assert!(WAIT_MAX.as_millis() + SEARCH_TIME_MAX.as_millis() < klamm_http::FIRST_REQUEST_TIMEOUT.as_millis());

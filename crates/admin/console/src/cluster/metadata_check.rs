@@ -19,3 +19,4 @@ pub(crate) const VALIDITY: Duration = Duration::from_secs(5);
 /// The time for which a failed check causes a warning. It exceeds the interval at which a slow survey repeats.
 pub(crate) const WARNING_AGE_MAX: Duration = Duration::from_secs(30);
 const TIMEOUT: Duration = Duration::from_secs(2);
+const _: () = assert!(WARNING_AGE_MAX.as_millis() > TIMEOUT.as_millis() + crate::survey::IDLE_MAX.as_millis());

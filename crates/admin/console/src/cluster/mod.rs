@@ -336,5 +336,7 @@ fn channels(
 /// The time that the controller or a partition leader is given to complete a change.
 const TIMEOUT_MS: i32 = 10_000;
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
-/// The timeout for a change requested through the console. It must be shorter than the HTTP connection timeout.
+/// The timeout for a change requested through the console.
 pub(crate) const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
+const _: () = assert!(CHANGE_TIMEOUT.as_millis() > TIMEOUT_MS as u128);
+const _: () = assert!(CHANGE_TIMEOUT.as_millis() < klamm_http::FIRST_REQUEST_TIMEOUT.as_millis());

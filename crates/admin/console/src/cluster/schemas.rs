@@ -248,8 +248,12 @@ static SCHEMA_BYTES_LIMIT: Metric = Metric {
 const KEY_PREFIX: &str = "klamm.console.schema.registry.";
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 const PAGE_REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
-/// Together with the timeout for producing a record, this must stay below the HTTP connection timeout.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
+const _: () = assert!(PAGE_REQUEST_TIMEOUT.as_millis() < QUERY_TIMEOUT.as_millis());
+// One HTTP request can query a schema and then produce a record.
+const _: () = assert!(
+    QUERY_TIMEOUT.as_millis() + super::CHANGE_TIMEOUT.as_millis() < klamm_http::FIRST_REQUEST_TIMEOUT.as_millis()
+);
 const OUTAGE_BACKOFF: Duration = Duration::from_secs(5);
 /// Enough for a list of 100,000 subjects with names of 160 bytes.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;

@@ -393,6 +393,12 @@ const FOLLOWED_MAX: usize = 2000;
 const TEXT_BYTES_MAX: usize = 1024;
 /// The longest of [`TIME_LIMITS`], so that a download finds at least the results of its page.
 const DOWNLOAD_TIME_MAX: Duration = Duration::from_secs(15);
+const _: () =
+    assert!(matches!(u64::from_str_radix(TIME_LIMITS[2].0, 10), Ok(last) if last == DOWNLOAD_TIME_MAX.as_secs()));
+const _: () = assert!(
+    DOWNLOAD_TIME_MAX.as_millis() + crate::decoding::TIME_MAX.as_millis()
+        < klamm_http::FIRST_REQUEST_TIMEOUT.as_millis()
+);
 const FAILURES_SHOWN: usize = 3;
 const STARTS: [(&str, &str); 4] = [
     ("newest", "the newest"),
@@ -406,5 +412,5 @@ const SCOPES: [(&str, &str); 4] = [
     ("values", "values"),
     ("headers", "headers"),
 ];
-/// The time limits of a search. With the time for decoding, the longest must stay below the HTTP connection timeout.
+/// The time limits of a search.
 const TIME_LIMITS: [(&str, &str); 3] = [("", "2 seconds"), ("5", "5 seconds"), ("15", "15 seconds")];

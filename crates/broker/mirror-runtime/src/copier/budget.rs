@@ -127,6 +127,7 @@ const FETCH_BYTES_MIN: u32 = 32 << 10;
 const SHARED_FETCH_BYTES: u32 = 3_000_000;
 /// The client allocates a response of up to 16 MiB in one step.
 const FETCH_BYTES_MAX: u64 = 15_500_000;
+const _: () = assert!(FETCH_BYTES_MAX < klamm_client::TRUSTED_BYTES_MAX as u64);
 /// Under a rate limit, the window holds the bytes of this time.
 const RATE_WINDOW: Duration = Duration::from_millis(250);
 const RATE_WAIT_MAX: Duration = Duration::from_secs(3600);

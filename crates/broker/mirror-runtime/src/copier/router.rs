@@ -228,5 +228,6 @@ impl Routes {
 /// The minimum time between two Metadata requests, and between two attempts to connect to a broker.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(45);
+const _: () = assert!(LOOKUP_TIMEOUT.as_millis() > crate::source::CONNECT_TIMEOUT.as_millis());
 /// A lookup reopens an older source, which reads changed credentials and can reach a broker with newer metadata.
 const SOURCE_AGE_MAX: Duration = Duration::from_secs(10);

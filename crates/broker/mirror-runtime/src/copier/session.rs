@@ -224,7 +224,7 @@ impl Drop for Membership<'_> {
 }
 
 pub(super) const PARTITION_BYTES_MAX: i32 = 1 << 20;
-const IDLE_WAIT_MS: i32 = 500;
+pub(super) const IDLE_WAIT_MS: i32 = 500;
 const ACTIVE_WAIT_MS: i32 = 25;
 const ACTIVE_PERIOD: Duration = Duration::from_secs(1);
 /// The longest time for which one partition's append delays the others.

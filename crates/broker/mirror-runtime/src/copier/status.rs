@@ -205,6 +205,7 @@ impl Status {
 
 /// The confirmation of a healthy idle session reaches this age, which is no lag, because a record would complete the fetch.
 const LONG_POLL_AGE_MS: u64 = 1500;
+const _: () = assert!(LONG_POLL_AGE_MS > super::session::IDLE_WAIT_MS as u64);
 
 #[cfg(test)]
 mod tests {

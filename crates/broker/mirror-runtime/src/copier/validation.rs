@@ -307,3 +307,4 @@ const CAUSES: &str = "the source was truncated or re-created, or an Apache Kafka
 const REMOTE_READ_WAIT_MS: i32 = 2000;
 /// Longer than the other wait, because a slower remote read would keep the copy from starting.
 const START_READ_WAIT_MS: i32 = 10_000;
+const _: () = assert!(START_READ_WAIT_MS > REMOTE_READ_WAIT_MS);

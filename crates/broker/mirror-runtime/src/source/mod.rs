@@ -167,6 +167,6 @@ async fn identify(client: &Client) -> Result<String, SourceError> {
 /// The versions that add leader epochs (KIP-320) and zstd (KIP-110), all from Kafka 2.1.
 const VERSIONS_MIN: [(ApiKey, i16); 3] = [(ApiKey::Metadata, 7), (ApiKey::Fetch, 10), (ApiKey::ListOffsets, 4)];
 /// This is below the default request timeout, so that a broker responds to a probe of a silent source in time.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 /// Wrong credentials are reported after about six seconds.
 pub(crate) const AUTHENTICATION_RETRIES: u32 = 5;

@@ -103,8 +103,8 @@ impl HistoryReader {
 
 const FETCH_BYTES: i32 = 1 << 20;
 const HISTORY_BYTES_MAX: usize = 256 << 20;
-/// Half of the topic's `delete.retention.ms`.
-const IDLE_TIME_MAX: Duration = Duration::from_secs(12 * 3600);
+/// A reader that has been idle for longer may have missed tombstones.
+const IDLE_TIME_MAX: Duration = Duration::from_secs(history_topic::DELETE_RETENTION.as_secs() / 2);
 
 #[cfg(test)]
 mod tests {

@@ -87,8 +87,9 @@ pub(super) async fn locate(cluster: &Cluster) -> Result<Option<PartitionClient<'
 
 async fn create(cluster: &Cluster) -> Result<(), ClientError> {
     let broker = cluster.prove_current(LeaderCheck::Lease).await?;
+    let delete_retention_ms = DELETE_RETENTION.as_millis().to_string();
     let configs = [
-        ("delete.retention.ms", "86400000"),
+        ("delete.retention.ms", delete_retention_ms.as_str()),
         // Every reader starts at offset 0, and the active segment is never compacted.
         ("segment.bytes", "16777216"),
         ("max.message.bytes", "8388608"),
@@ -121,3 +122,5 @@ const BATCH_BYTES: usize = 256 << 10;
 /// The time that the controller or the leader is given to complete a change.
 const TIMEOUT_MS: i32 = 5000;
 const RETRY_TIME: Duration = Duration::from_secs(5);
+/// The topic's `delete.retention.ms`.
+pub(super) const DELETE_RETENTION: Duration = Duration::from_hours(24);

@@ -369,3 +369,4 @@ const READINESS_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const ORPHAN_DELAY: Duration = Duration::from_secs(60);
 /// The time after which every broker helps, and the interval at which the segments of an unknown topic are checked.
 const LATE_ORPHAN_DELAY: Duration = Duration::from_secs(600);
+const _: () = assert!(LATE_ORPHAN_DELAY.as_millis() > ORPHAN_DELAY.as_millis());

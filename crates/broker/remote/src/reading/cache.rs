@@ -230,6 +230,7 @@ impl<K: Ord + Copy + Hash, V: Clone> Cache<K, V> {
 const PIN_TIME: Duration = Duration::from_secs(10);
 /// How long an entry that was served waits for another fetch.
 pub(super) const SERVED_PIN_TIME: Duration = Duration::from_millis(200);
+const _: () = assert!(SERVED_PIN_TIME.as_millis() < PIN_TIME.as_millis());
 /// The limit on the number of entries, which keeps the scans for an eviction short.
 const ENTRIES_MAX: usize = 2048;
 

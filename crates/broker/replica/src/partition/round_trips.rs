@@ -33,6 +33,7 @@ impl RoundTrips {
 pub(super) const ROUND_TRIP_MAX: Duration = Duration::from_millis(700);
 /// Such a pause says nothing about the distance.
 const OUTAGE_MIN: Duration = Duration::from_secs(1);
+const _: () = assert!(OUTAGE_MIN.as_millis() > ROUND_TRIP_MAX.as_millis());
 
 #[cfg(test)]
 mod tests {

@@ -560,7 +560,9 @@ const COMMANDS_MAX: usize = 64;
 /// The capacity of the controller's message queue. The queue must hold the controller's in-flight batches, plus the extra
 /// batches and the acknowledgement that the controller sends when it pauses for a voter change.
 const CONTROLLER_MESSAGES_MAX: usize = 16;
+const _: () = assert!(CONTROLLER_MESSAGES_MAX > crate::controller::IN_FLIGHT_MAX);
 /// The interval of retention checks, as in Kafka.
 const CLEANING_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a stopping leader waits for its successor.
 const SUCCESSOR_WAIT_MAX: Duration = Duration::from_secs(2);
+const _: () = assert!(SUCCESSOR_WAIT_MAX.as_millis() < crate::handle::HANDOVER_WAIT_MAX.as_millis());

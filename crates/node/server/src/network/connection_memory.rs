@@ -232,3 +232,5 @@ const PROGRESS_BYTES_MIN: usize = 8 * 1024;
 /// A response has stalled after 5 seconds. It may expire sooner than a request, because large responses belong to reads,
 /// which every client retries.
 const RESPONSE_STALL_TICKS: u32 = 10;
+const _: () = assert!(RESPONSE_STALL_TICKS <= REQUEST_STALL_TICKS);
+const _: () = assert!(TICK.saturating_mul(REQUEST_STALL_TICKS).as_millis() < crate::quota::BLOCKED_MAX.as_millis());

@@ -17,7 +17,7 @@ pub(crate) use client_quotas::{ClientQuotaManager, QuotaKind, truncate_client_id
 pub use connection_quotas::ConnectionQuotas;
 pub(crate) use connection_quotas::{AdmissionError, ConnectionActivity, ConnectionPermit};
 pub(crate) use memory_pool::{MemoryPool, MemoryReservation};
-pub(crate) use network_memory::{NetworkMemory, PoolKind};
+pub(crate) use network_memory::{BLOCKED_MAX, NetworkMemory, PoolKind};
 pub(crate) use producer_limit::ProducerLimit;
 pub(crate) use request_time::{Stopwatch, measure, measure_polls};
 pub(crate) use static_quota::StaticQuota;

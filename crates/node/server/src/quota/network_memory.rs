@@ -126,4 +126,4 @@ const RESPONSES_DIVISOR: u64 = 8;
 const RESERVE_DIVISOR: i64 = 8;
 /// A node is not ready once a pool has admitted no waiter for this long. Stalled connections expire sooner, so they do not
 /// affect readiness.
-const BLOCKED_MAX: Duration = Duration::from_secs(15);
+pub(crate) const BLOCKED_MAX: Duration = Duration::from_secs(15);

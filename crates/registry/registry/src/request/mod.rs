@@ -175,3 +175,4 @@ impl Request {
 
 /// The maximum size of a request body. It exceeds that of a record, because stored text has no comments or indentation.
 pub const REQUEST_BYTES_MAX: usize = 4 << 20;
+const _: () = assert!(REQUEST_BYTES_MAX > crate::RECORD_BYTES_MAX);

@@ -237,6 +237,7 @@ const THROTTLE_THRESHOLD_BYTES_MAX: u64 = 1 << 30;
 const CHECK_INTERVAL_BYTES: i64 = 64 << 20;
 /// Twice the maximum number of stripes, so that all uncharged bytes together stay below half of an allowance.
 const UNCHARGED_DIVISOR: i64 = 512;
+const _: () = assert!(UNCHARGED_DIVISOR >= 2 * klamm_io::sharding::STRIPES_MAX as i64);
 const THROTTLE_MS_MAX: u32 = 1000;
 
 #[cfg(test)]
