@@ -9,7 +9,7 @@ use crate::text_file;
 
 /// Reads the file that an option names, and warns if [`parse`] will ignore a part of it.
 pub(crate) fn read(path: &str, terminal: &mut Terminal<'_>) -> Result<Vec<u8>, Failure> {
-    let read = text_file::read(path, terminal);
+    let read = text_file::read(path, terminal).map(String::into_bytes);
     let bytes = read.map_err(|error| failure!("Unable to read file {path}: {error}"))?;
     if let Some(line) = trailing_text_line(&bytes) {
         terminal.error_line(format!(

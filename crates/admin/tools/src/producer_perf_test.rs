@@ -231,13 +231,13 @@ fn load_payload(parsed: &ParsedArgs, terminal: &mut Terminal<'_>) -> Result<Payl
     if let Some(path) = parsed.value("--payload-file") {
         let formatted = std::path::absolute(path).unwrap_or_else(|_| path.into());
         terminal.line(format!("Reading payloads from: {}", formatted.display()))?;
-        let bytes = match text_file::read(path, terminal) {
+        let mut text = match text_file::read(path, terminal) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
                 bail!("Unable to read file {path}: {error}");
             }
             read => read.unwrap_or_default(),
         };
-        if bytes.is_empty() {
+        if text.is_empty() {
             bail!("File does not exist or empty file provided.");
         }
         let delimiter = parsed
@@ -245,7 +245,6 @@ fn load_payload(parsed: &ParsedArgs, terminal: &mut Terminal<'_>) -> Result<Payl
             .unwrap_or("\\n")
             .replace("\\n", "\n")
             .replace("\\t", "\t");
-        let mut text = String::from_utf8_lossy(&bytes).into_owned();
         if !parsed.has("--payload-delimiter") {
             text = text.replace("\r\n", "\n");
         }

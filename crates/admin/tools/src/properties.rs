@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::Duration;
 
-use klamm_config::{Properties, decode_marked};
+use klamm_config::{Properties, decode_text};
 
 use crate::failure::{Failure, failure};
 use crate::options::Options;
@@ -26,7 +26,7 @@ pub(crate) fn load_java_or_kcat(path: &str, terminal: &Terminal<'_>) -> Result<P
 }
 
 fn parse_java_or_kcat(bytes: &[u8]) -> Result<Properties, Failure> {
-    let text = decode_marked(bytes).unwrap_or_else(|| String::from_utf8_lossy(bytes).into_owned());
+    let text = decode_text(bytes);
     let is_for_kcat = |file: &Properties| {
         (file.contains("sasl.password") || file.contains("ssl.ca.location")) && !file.contains("sasl.jaas.config")
     };

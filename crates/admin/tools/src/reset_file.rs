@@ -21,11 +21,11 @@ pub(crate) struct ResetRow {
 }
 
 pub(crate) fn read(path: &str, terminal: &Terminal<'_>) -> Result<Vec<ResetRow>, Failure> {
-    let bytes = text_file::read(path, terminal).map_err(|error| match error.kind() {
+    let text = text_file::read(path, terminal).map_err(|error| match error.kind() {
         ErrorKind::NotFound => failure!("java.nio.file.NoSuchFileException: {path}"),
         _ => failure!("Unable to read file {path}: {error}"),
     })?;
-    parse(&String::from_utf8_lossy(&bytes)).map_err(|reason| failure!("Cannot parse {path}: {reason}"))
+    parse(&text).map_err(|reason| failure!("Cannot parse {path}: {reason}"))
 }
 
 fn parse(text: &str) -> Result<Vec<ResetRow>, String> {

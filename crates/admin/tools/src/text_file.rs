@@ -4,15 +4,22 @@
 use std::io;
 use std::path::Path;
 
-pub(crate) use klamm_config::decode_marked;
+use klamm_config::{decode_text, decode_valid_text};
 use klamm_io::Io;
 
 use crate::terminal::Terminal;
 
-/// Returns the contents of a file without its byte-order mark. A file with a UTF-16 mark is converted to UTF-8.
-pub(crate) fn read(path: &str, terminal: &Terminal<'_>) -> io::Result<Vec<u8>> {
+/// Returns the text of a file. Malformed bytes are replaced, as in Kafka's tools.
+pub(crate) fn read(path: &str, terminal: &Terminal<'_>) -> io::Result<String> {
+    Ok(decode_text(&terminal.io.disk.read(Path::new(path))?).into_owned())
+}
+
+/// Like [`read`], but malformed bytes are an error.
+pub(crate) fn read_valid(path: &str, terminal: &Terminal<'_>) -> io::Result<String> {
     let bytes = terminal.io.disk.read(Path::new(path))?;
-    Ok(decode_marked(&bytes).map_or(bytes, String::into_bytes))
+    Ok(decode_valid_text(&bytes)
+        .ok_or_else(|| io::Error::other(MALFORMED))?
+        .into_owned())
 }
 
 /// Replaces a file atomically with one that has mode 0600.
@@ -24,3 +31,5 @@ pub(crate) fn replace_privately(io: &Io, path: &Path, bytes: &[u8]) -> io::Resul
     io.disk.append(Path::new(&temporary), &[])?;
     io.disk.replace(path, bytes)
 }
+
+pub(crate) const MALFORMED: &str = "the file is not valid UTF-8; save it as UTF-8";

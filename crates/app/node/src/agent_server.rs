@@ -87,7 +87,7 @@ impl AgentSettings {
         let unreadable = |reason: String| StartError::StrimziAgent(format!("cannot read {path}: {reason}"));
         let bytes = io.disk.read_small(Path::new(&path), FILE_BYTES_MAX);
         let bytes = bytes.map_err(|error| unreadable(error.to_string()))?;
-        let file = Properties::parse(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes));
+        let file = Properties::parse_client_file(&bytes);
         let tls = load_tls(io, &file.map_err(|error| unreadable(error.to_string()))?).await;
         Ok(Some(Self {
             tls: tls.map_err(StartError::StrimziAgent)?,

@@ -253,7 +253,7 @@ impl Lookup<'_> {
         let failed = || ConfigError::new(format!("Could not read properties from file {}", path.display()));
         let bytes = self.source.file(path).ok().flatten().ok_or_else(failed)?;
         // A provider's file is UTF-8, unlike the node's properties file, which is ISO 8859-1.
-        let text = String::from_utf8(bytes).map_err(|_| failed())?;
+        let text = crate::decode_valid_text(&bytes).ok_or_else(failed)?;
         let properties = Properties::parse_text(&text).map_err(|_| failed())?;
         Ok(properties.get(key).map(str::to_owned))
     }

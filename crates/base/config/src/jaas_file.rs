@@ -62,9 +62,7 @@ fn read_text(location: &str, source: &dyn ProviderSource) -> Result<String, Stri
     };
     let bytes = source.file(Path::new(&path)).map_err(|error| error.to_string())?;
     let bytes = bytes.ok_or("no such file")?;
-    Ok(String::from_utf8_lossy(&bytes)
-        .trim_start_matches('\u{feff}')
-        .to_owned())
+    Ok(crate::decode_text(&bytes).into_owned())
 }
 
 /// Returns the value of a system property. The properties that a JVM predefines are supported if they are used in paths.

@@ -5,7 +5,6 @@
 //! the environment: callers pass the data in. Error messages match Kafka's, because users search for them.
 
 mod bitnami_variables;
-mod byte_order_mark;
 mod classes;
 mod client_metrics;
 pub mod config_providers;
@@ -43,6 +42,7 @@ mod security_warnings;
 mod self_healing;
 mod state_topics;
 pub mod strimzi;
+mod text_encoding;
 mod thread_counts;
 mod topic;
 mod topic_policy;
@@ -50,7 +50,6 @@ mod validator;
 mod value;
 mod values;
 
-pub use byte_order_mark::decode_marked;
 pub use classes::{
     AIVEN_STORAGE_MANAGER, IN_MEMORY_TOPOLOGY_DESCRIPTIONS, LOCAL_TIERED_STORAGE, UNSECURED_LOGIN_HANDLER,
     UNSECURED_VALIDATOR_HANDLER,
@@ -92,6 +91,7 @@ pub use schema_validation::{SchemaValidation, SubjectStrategy};
 pub use secrets::{has_printable_key, hide_secrets, unprintable_keys_warning};
 pub use self_healing::SelfHealingConfig;
 pub use state_topics::StateTopic;
+pub use text_encoding::{decode_text, decode_valid_text};
 pub use thread_counts::ThreadCounts;
 pub use topic::{Overrides, TopicConfig, broker_synonyms, validate_topic};
 pub use topic_policy::{PolicyViolation, TopicPolicy};

@@ -44,7 +44,11 @@ impl Properties {
 
     /// Like [`Self::parse`], but a byte-order mark selects the encoding. Java would make the mark part of the first key.
     pub fn parse_client_file(bytes: &[u8]) -> Result<Self, PropertiesError> {
-        crate::decode_marked(bytes).map_or_else(|| Self::parse(bytes), |text| Self::parse_text(&text))
+        // `encoding_rs` cannot decode the default, because its ISO 8859-1 is Windows-1252, which differs from 0x80 to 0x9F.
+        match encoding_rs::Encoding::for_bom(bytes) {
+            Some(_) => Self::parse_text(&crate::decode_text(bytes)),
+            None => Self::parse(bytes),
+        }
     }
 
     /// Parses text that is already decoded, as Java does when it loads from a `Reader`.

@@ -5,6 +5,7 @@ mod describe;
 mod dynamic_listeners;
 mod node;
 mod roles;
+mod saved_files;
 mod secrets;
 mod security;
 mod strimzi;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{bail, ensure};
-use klamm_config::{Properties, ProviderSource};
+use klamm_config::{Properties, ProviderSource, decode_text};
 use klamm_server::ROOT_LOGGER;
 use saphyr_parser::{Event, Parser};
 
@@ -81,24 +81,12 @@ fn read_definitions(path: &Path, source: &dyn ProviderSource) -> anyhow::Result<
     let Some(bytes) = source.file(path)? else {
         bail!("the file does not exist");
     };
-    let text = decode(&bytes);
+    let text = decode_text(&bytes);
     let extension = path.extension().unwrap_or_default().to_string_lossy().to_lowercase();
     match extension.as_str() {
         "yaml" | "yml" | "json" | "jsn" => parse_yaml(&text),
         "properties" => parse_properties(&text),
         _ => bail!("only YAML, JSON and properties files are supported, so its levels and appenders have no effect"),
-    }
-}
-
-/// Decodes UTF-8, or UTF-16 with a byte-order mark, and removes the mark.
-fn decode(bytes: &[u8]) -> String {
-    let utf_16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        String::from_utf16_lossy(&rest.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>())
-    };
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => utf_16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf_16(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8_lossy(rest).into_owned(),
     }
 }
 

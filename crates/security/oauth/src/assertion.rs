@@ -17,7 +17,7 @@ use serde_json::{Map, Value, json};
 use crate::allowlist::allowed_file;
 use crate::error::OAuthError;
 use crate::settings::{Settings, required};
-use crate::verification_keys::read_file;
+use crate::verification_keys::read_text;
 
 #[derive(Clone, Debug)]
 pub(crate) enum Assertion {
@@ -153,10 +153,4 @@ fn parse_template(path: &Path, text: &str) -> Result<Template, OAuthError> {
         header: part("header")?,
         payload: part("payload")?,
     })
-}
-
-pub(crate) async fn read_text(io: &Io, path: &Arc<Path>) -> Result<String, OAuthError> {
-    let text = String::from_utf8(read_file(io, path).await?);
-    let text = text.map_err(|_| OAuthError::new(format!("{}: the content is not UTF-8", path.display())))?;
-    Ok(text.trim().to_owned())
 }

@@ -14,13 +14,14 @@ use klamm_io::Io;
 use serde_json::Value;
 
 use crate::allowlist::allowed_location;
-use crate::assertion::{Assertion, read_text};
+use crate::assertion::Assertion;
 use crate::error::OAuthError;
 use crate::http::ProviderClient;
 use crate::location::Location;
 use crate::settings::{Settings, required};
 use crate::unsecured::{UnsecuredLogin, option};
 use crate::validator::tls_settings;
+use crate::verification_keys::read_text;
 
 #[derive(Clone, Debug)]
 pub(crate) enum Retriever {

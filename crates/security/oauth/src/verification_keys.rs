@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use klamm_config::keys;
+use klamm_config::{decode_valid_text, keys};
 use klamm_http_client::HttpClient;
 use klamm_io::{Io, OpenMode, TaskKind, time};
 use klamm_tls::SslSettings;
@@ -132,7 +132,10 @@ impl KeySource {
 
     async fn read(&mut self) -> Result<KeySet, OAuthError> {
         let (text, source_name) = match &self.location {
-            Endpoint::File(path) => (read_file(&self.io, path).await?, path.display().to_string()),
+            Endpoint::File(path) => (
+                read_text(&self.io, path).await?.into_bytes(),
+                path.display().to_string(),
+            ),
             Endpoint::Http(client) => (client.fetch(None).await?.to_vec(), client.http.endpoint()),
         };
         let keys = KeySet::parse(&text).map_err(|reason| OAuthError::new(format!("{source_name}: {reason}")))?;
@@ -144,8 +147,8 @@ impl KeySource {
     }
 }
 
-/// Reads a configured file, up to a size limit.
-pub(crate) async fn read_file(io: &Io, path: &Arc<Path>) -> Result<Vec<u8>, OAuthError> {
+/// Returns the trimmed text of a configured file, which has a size limit.
+pub(crate) async fn read_text(io: &Io, path: &Arc<Path>) -> Result<String, OAuthError> {
     let disk = io.disk.clone();
     let file = path.clone();
     let read = io.disk_threads.run(move || {
@@ -156,8 +159,10 @@ pub(crate) async fn read_file(io: &Io, path: &Arc<Path>) -> Result<Vec<u8>, OAut
             disk.read(&file)
         }
     });
-    read.await
-        .map_err(|error| OAuthError::new(format!("Cannot read {}: {error}", path.display())))
+    let bytes = (read.await).map_err(|error| OAuthError::new(format!("Cannot read {}: {error}", path.display())))?;
+    let text = decode_valid_text(&bytes);
+    let text = text.ok_or_else(|| OAuthError::new(format!("{}: the content is not UTF-8", path.display())))?;
+    Ok(text.trim().to_owned())
 }
 
 const LOGGER: &str = "org.apache.kafka.common.security.oauthbearer.internals.secured.RefreshingHttpsJwks";

@@ -59,8 +59,7 @@ fn read(disk: &dyn Disk, path: &Path) -> Result<AwsCredential, String> {
 }
 
 fn parse(bytes: &[u8]) -> Result<AwsCredential, String> {
-    let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-    let properties = Properties::parse(bytes).map_err(|error| error.to_string())?;
+    let properties = Properties::parse_client_file(bytes).map_err(|error| error.to_string())?;
     let find = |key: &str| {
         let value = properties
             .get(&format!("rsm.config.storage.{key}"))

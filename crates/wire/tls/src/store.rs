@@ -271,7 +271,7 @@ impl StoreFile<'_> {
         if jks::has_magic(&bytes) || bytes.first() == Some(&ASN1_SEQUENCE) {
             return Err(self.error("it is a JKS, JCEKS or PKCS12 file: set that type, and its password"));
         }
-        Ok(String::from_utf8_lossy(&bytes).into_owned())
+        Ok(klamm_config::decode_text(&bytes).into_owned())
     }
 
     fn read(&self, disk: &dyn Disk) -> Result<Vec<u8>, TlsError> {

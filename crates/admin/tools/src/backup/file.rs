@@ -134,8 +134,8 @@ impl Backup {
         struct Header {
             version: u32,
         }
-        let decoded = text_file::decode_marked(bytes);
-        let bytes = decoded.as_ref().map_or(bytes, |text| text.as_bytes());
+        let text = klamm_config::decode_valid_text(bytes).ok_or(text_file::MALFORMED)?;
+        let bytes = text.as_bytes();
         match bytes.trim_ascii().first() {
             None => return Err("the file is empty".to_owned()),
             Some(b'{') => {}

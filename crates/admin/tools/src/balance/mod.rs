@@ -124,11 +124,11 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
 }
 
 fn read_assignments(path: &str, terminal: &Terminal<'_>) -> Result<Vec<Assignment>, Failure> {
-    let bytes = text_file::read(path, terminal).map_err(|error| failure!("Cannot read {path}: {error}"))?;
-    let file = ReassignmentFile::parse(&bytes)?;
+    let text = text_file::read(path, terminal).map_err(|error| failure!("Cannot read {path}: {error}"))?;
+    let file = ReassignmentFile::parse(text.as_bytes())?;
     // The saved plan of a balanced cluster has an empty list.
     if file.partitions.is_empty() {
-        if json_file::parse(&bytes)?.get("partitions").is_none() {
+        if json_file::parse(text.as_bytes())?.get("partitions").is_none() {
             bail!("{path} has no \"partitions\" list. Create the file with klamm balance plan --output.");
         }
         return Ok(Vec::new());

@@ -5,7 +5,7 @@
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use klamm_config::Properties;
+use klamm_config::{Properties, decode_text};
 use klamm_io::Io;
 
 use super::{SERVERS_KEY, variable};
@@ -93,8 +93,7 @@ impl ProfileStore {
         }
         let path = self.directory.join(SELECTION);
         let bytes = if_exists(self.io.disk.read_small(&path, FILE_BYTES_MAX), "read", &path)?.unwrap_or_default();
-        let text = text_file::decode_marked(&bytes).unwrap_or_else(|| String::from_utf8_lossy(&bytes).into_owned());
-        Ok(Some(text.trim().to_owned()).filter(|name| !name.is_empty()))
+        Ok(Some(decode_text(&bytes).trim().to_owned()).filter(|name| !name.is_empty()))
     }
 
     pub(crate) fn select(&self, name: Option<&str>) -> Outcome {

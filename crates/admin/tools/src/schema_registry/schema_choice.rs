@@ -186,9 +186,7 @@ fn has_avro_type(schema: &Value) -> bool {
 }
 
 fn read_schema(path: &str, terminal: &Terminal<'_>) -> Result<String, Failure> {
-    let bytes =
-        text_file::read(path, terminal).map_err(|error| failure!("Cannot read the schema file {path}: {error}."))?;
-    String::from_utf8(bytes).map_err(|_| failure!("The schema file {path} is not valid UTF-8."))
+    text_file::read_valid(path, terminal).map_err(|error| failure!("Cannot read the schema file {path}: {error}."))
 }
 
 /// Detects the format of a schema. Text that is valid in two formats, such as `{"type":"string"}`, counts as Avro, which is

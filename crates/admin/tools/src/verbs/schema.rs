@@ -228,8 +228,7 @@ async fn delete(
 impl SchemaFile {
     fn read(&self, terminal: &Terminal<'_>) -> Result<RegisteredSchema, Failure> {
         let path = &self.file;
-        let bytes = text_file::read(path, terminal).map_err(|error| failure!("Cannot read {path}: {error}"))?;
-        let schema = String::from_utf8(bytes).map_err(|_| failure!("Cannot read {path}. Save it as UTF-8."))?;
+        let schema = text_file::read_valid(path, terminal).map_err(|error| failure!("Cannot read {path}: {error}"))?;
         let specified = self.schema_type.as_deref().map(str::to_uppercase);
         let detect = || detect_file_type(path, terminal).map(|format| format.name().to_owned());
         let Some(schema_type) = specified.or_else(detect) else {

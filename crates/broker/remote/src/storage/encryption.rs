@@ -152,7 +152,7 @@ fn read_key<K>(disk: &dyn Disk, path: &Path, parse: fn(&[u8]) -> Option<K>) -> R
     let text = disk
         .read_small(path, KEY_FILE_BYTES_MAX)
         .map_err(|error| failed(error.to_string()))?;
-    let text = String::from_utf8_lossy(&text);
+    let text = klamm_config::decode_text(&text);
     // The text between the markers `-----BEGIN ...-----` and `-----END ...-----`.
     let body: String = text
         .split("-----")

@@ -19,7 +19,7 @@ use super::options::Options;
 use crate::error::OAuthError;
 use crate::http::ProviderClient;
 use crate::location::Location;
-use crate::verification_keys::read_file;
+use crate::verification_keys::read_text;
 
 #[derive(Debug)]
 pub(super) struct Endpoint {
@@ -66,8 +66,8 @@ impl Endpoint {
         match &self.credentials {
             Credentials::Header(header) => Ok(header.clone()),
             Credentials::TokenFile(path) => {
-                let token = read_file(&self.client.http.io, path).await?;
-                bearer_header(String::from_utf8_lossy(&token).trim()).map(Some)
+                let token = read_text(&self.client.http.io, path).await?;
+                bearer_header(&token).map(Some)
             }
         }
     }
