@@ -2,7 +2,7 @@
 //!
 //! [`TopicFormats`] finds the keys and values that can be decoded, [`RecordFilter`] selects records, and [`write_json_record`]
 //! and [`JsonRecord`] convert them to JSON and back without loss. The caller looks up schemas, so this crate does no I/O.
-//! [`units`] converts the durations and sizes of configs.
+//! [`units`] parses times, durations and sizes.
 
 mod condition;
 mod decoding;

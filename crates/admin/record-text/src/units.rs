@@ -1,6 +1,29 @@
-//! Converts config values with units, such as `7d` and `10GiB`, to the plain numbers that brokers accept.
+//! Parses the times, durations and sizes of Klamm's commands and the console. Kafka's tools have Java's syntax instead.
 
-use jiff::{Span, SpanRelativeTo};
+use bytesize::{ParseOptions, Unit};
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
+use jiff::{Span, SpanRelativeTo, Timestamp};
+
+/// Parses a duration before `now_ms`, a date with an optional time, or epoch milliseconds. A time without an offset is in
+/// `zone`. The result is never negative, because negative timestamps have special meanings in ListOffsets.
+pub fn parse_time_ms(text: &str, now_ms: i64, zone: &TimeZone) -> Result<i64, String> {
+    let text = text.trim();
+    let ms = if text.bytes().all(|byte| byte.is_ascii_digit()) {
+        // A shorter number could be an offset, seconds or a date.
+        text.parse().ok().filter(|_| text.len() == EPOCH_MS_DIGITS)
+    } else if let Ok(duration_ms) = parse_duration_ms(text) {
+        Some(now_ms.saturating_sub(duration_ms))
+    } else {
+        parse_date_time(text, zone)?.map(Timestamp::as_millisecond)
+    };
+    ms.map(|ms| ms.max(0)).ok_or_else(|| {
+        format!(
+            "{text:?} is not a time. Use a duration before now (15m, 1h30m, 2d), a date (2027-01-03, \
+             2027-01-03T08:00+01:00) or epoch milliseconds ({EPOCH_MS_DIGITS} digits)."
+        )
+    })
+}
 
 /// Returns a config's value without its unit. The name of the key determines whether it is a duration or a size.
 pub fn to_plain_value(key: &str, value: &str) -> Result<String, String> {
@@ -24,7 +47,7 @@ pub fn format_value(key: &str, number: i64) -> String {
     let units: &[_] = if key.rsplit('.').next() == Some("ms") {
         &DURATION_UNITS
     } else {
-        &SIZE_UNITS
+        &SIZE_UNITS.map(|unit| (unit.symbol(), unit.bytes().cast_signed()))
     };
     match units.iter().find(|(_, size)| number % size == 0) {
         _ if number < 0 => "unlimited".to_owned(),
@@ -42,15 +65,35 @@ pub fn parse_duration_ms(text: &str) -> Result<i64, String> {
     ms.ok_or_else(|| "expected a duration such as 15m, 1h30m or 2d".to_owned())
 }
 
-fn parse_bytes(text: &str) -> Option<i64> {
-    let (number, unit) = text.split_at(text.find(char::is_alphabetic)?);
-    let (_, size) = SIZE_UNITS.iter().find(|(name, _)| name.eq_ignore_ascii_case(unit))?;
-    let (whole, fraction) = number.trim().split_once('.').unwrap_or((number.trim(), ""));
-    let digits: u64 = format!("{whole}{fraction}").parse().ok()?;
-    let scale = 10_i128.checked_pow(fraction.len().try_into().ok()?)?;
-    (i128::from(digits) * i128::from(*size) / scale).try_into().ok()
+/// Returns `None` if `text` is not a date, and an error if a clock change in `zone` repeats or skips the time.
+fn parse_date_time(text: &str, zone: &TimeZone) -> Result<Option<Timestamp>, String> {
+    if let Ok(timestamp) = text.replace(" +", "+").replace(" -", "-").parse() {
+        return Ok(Some(timestamp));
+    }
+    // The library would ignore the name of a zone, as in 2027-01-03T08:00[Europe/Paris].
+    let Some(time) = text.parse::<DateTime>().ok().filter(|_| !text.contains('[')) else {
+        return Ok(None);
+    };
+    let timestamp = zone.to_ambiguous_timestamp(time);
+    if timestamp.is_ambiguous() {
+        let zone = zone.iana_name().unwrap_or("this time zone");
+        return Err(format!(
+            "The time {text:?} occurs twice or never in {zone}. Add its offset from UTC, such as +01:00."
+        ));
+    }
+    Ok(timestamp.unambiguous().ok())
 }
 
+/// Parses a size with a unit. `10G` is rejected, because it could be `10GB` or `10GiB`.
+fn parse_bytes(text: &str) -> Option<i64> {
+    let size = ParseOptions::default().reject_short_units().parse(text).ok()?;
+    // The library would read 1.5 as one byte.
+    i64::try_from(size.0)
+        .ok()
+        .filter(|_| text.contains(char::is_alphabetic))
+}
+
+const EPOCH_MS_DIGITS: usize = 13;
 const DURATION_UNITS: [(&str, i64); 5] = [
     ("d", 86_400_000),
     ("h", 3_600_000),
@@ -58,14 +101,74 @@ const DURATION_UNITS: [(&str, i64); 5] = [
     ("s", 1000),
     ("ms", 1),
 ];
-const SIZE_UNITS: [(&str, i64); 9] = [
-    ("TiB", 1 << 40),
-    ("TB", 1_000_000_000_000),
-    ("GiB", 1 << 30),
-    ("GB", 1_000_000_000),
-    ("MiB", 1 << 20),
-    ("MB", 1_000_000),
-    ("KiB", 1 << 10),
-    ("kB", 1000),
-    ("B", 1),
+const SIZE_UNITS: [Unit; 9] = [
+    Unit::TebiByte,
+    Unit::TeraByte,
+    Unit::GibiByte,
+    Unit::GigaByte,
+    Unit::MebiByte,
+    Unit::MegaByte,
+    Unit::KibiByte,
+    Unit::KiloByte,
+    Unit::Byte,
 ];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_parsed_and_ambiguous_ones_are_rejected() {
+        for (text, expected) in [
+            ("15m", Some(99_100_000)),
+            ("1h30m", Some(94_600_000)),
+            ("-1d", Some(13_600_000)),
+            ("1d ago", Some(13_600_000)),
+            ("2w", Some(0)),
+            ("1970-01-02", Some(86_400_000)),
+            ("1970-01-01 00:00:01.5", Some(1_500)),
+            ("1970-01-01T02:00+01:00", Some(3_600_000)),
+            ("1970-01-01 02:00 +01:00", Some(3_600_000)),
+            ("1969-12-31T23:59:59.999Z", Some(0)),
+            (" 1798953600000 ", Some(1_798_953_600_000)),
+            ("1798953600", None),
+            ("20270103", None),
+            ("14:30:00", None),
+            ("+1h", None),
+            ("2027-01-03T08:00[Europe/Paris]", None),
+            ("01/02/2027", None),
+            ("", None),
+        ] {
+            assert_eq!(
+                parse_time_ms(text, 100_000_000, &TimeZone::UTC).ok(),
+                expected,
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn sizes_have_decimal_or_binary_units() {
+        for (text, expected) in [
+            ("1KB", Some("1000")),
+            ("1 kib", Some("1024")),
+            ("2.01kB", Some("2010")),
+            ("1.5GB", Some("1500000000")),
+            ("10GiB", Some("10737418240")),
+            ("-1", Some("-1")),
+            ("10G", None),
+            ("10m", None),
+            ("1.5", None),
+            ("-1GB", None),
+            ("99999999999TiB", None),
+        ] {
+            assert_eq!(
+                to_plain_value("retention.bytes", text).ok().as_deref(),
+                expected,
+                "{text}"
+            );
+        }
+        let sizes = [1, 2000, 2048, 3 << 30].map(|bytes| format_value("retention.bytes", bytes));
+        assert_eq!(sizes, ["1B", "2kB", "2KiB", "3GiB"]);
+    }
+}

@@ -6,11 +6,11 @@ use klamm_client::{
     Assignor, Client, ClientError, ConsumerConfig, GroupConfig, GroupConsumer, GroupProtocol, IsolationLevel,
     StartOffset, requests,
 };
-use klamm_config::Properties;
+use klamm_config::{Properties, duration_millis};
 use klamm_types::ErrorCode;
 
 use crate::failure::{Failure, bail};
-use crate::{client_keys, date_time, properties};
+use crate::{client_keys, properties};
 
 /// Returns the fetch settings.
 pub(crate) fn from_properties(properties: &Properties) -> Result<ConsumerConfig, Failure> {
@@ -50,7 +50,7 @@ pub(crate) fn from_properties(properties: &Properties) -> Result<ConsumerConfig,
 }
 
 fn parse_reset(policy: &str) -> Result<StartOffset, Failure> {
-    let age_ms = policy.strip_prefix("by_duration:").and_then(date_time::parse_duration);
+    let age_ms = policy.strip_prefix("by_duration:").and_then(duration_millis);
     match (policy, age_ms.map(u64::try_from)) {
         ("earliest", _) => Ok(StartOffset::Earliest),
         ("latest" | "none", _) => Ok(StartOffset::Latest),

@@ -138,10 +138,10 @@ pub(crate) async fn build_plan(
     }
     if is_given("by-duration") {
         let text = options.value("by-duration")?.unwrap_or_default();
-        let duration =
-            date_time::parse_duration(text).ok_or_else(|| Failure::message("Text cannot be parsed to a Duration"))?;
+        let duration = klamm_config::duration_millis(text)
+            .ok_or_else(|| Failure::message("Text cannot be parsed to a Duration"))?;
         let now = terminal.io.clock.wall();
-        return offsets_at_time(admin, partitions, now.plus_ms(-duration).0, terminal).await;
+        return offsets_at_time(admin, partitions, now.plus_ms(duration.saturating_neg()).0, terminal).await;
     }
     if let Some(path) = options.value("from-file")? {
         return plan_from_file(admin, options, group, path, terminal).await;

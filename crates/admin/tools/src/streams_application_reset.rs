@@ -379,11 +379,11 @@ async fn input_plan(
             date_time::parse_date_time(text).ok_or_else(|| Failure::message(date_time::parse_error_message(text)))?
         }
         (_, Some(text)) => {
-            let duration = date_time::parse_duration(text);
+            let duration = klamm_config::duration_millis(text);
             let duration = duration.ok_or_else(|| {
                 Failure::message("java.time.format.DateTimeParseException: Text cannot be parsed to a Duration")
             })?;
-            terminal.io.clock.wall().plus_ms(-duration).0
+            terminal.io.clock.wall().plus_ms(duration.saturating_neg()).0
         }
         _ if options.has("to-latest") => return list_offsets(admin, partitions, LATEST_TIMESTAMP).await,
         _ => return list_offsets(admin, partitions, EARLIEST_TIMESTAMP).await,

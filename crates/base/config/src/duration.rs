@@ -1,4 +1,6 @@
 //! Parses ISO 8601 durations like `java.time.Duration.parse`: `PnDTnHnMn.nS`, where each number can have its own sign.
+//!
+//! `jiff` cannot replace this parser: it rejects those signs, and accepts weeks and fractional hours, which Java rejects.
 
 /// Parses a duration into whole milliseconds. Returns `None` if `text` is invalid or the result overflows.
 pub fn duration_millis(text: &str) -> Option<i64> {
@@ -66,6 +68,7 @@ mod tests {
         check("PT-6H3M", Some(-21_420_000));
         check("-PT-6H+3M", Some(21_420_000));
         check("PT1.5S", Some(1_500));
+        check("PT1.001S", Some(1_001));
         check("P1D", Some(86_400_000));
         for invalid in [
             "",
@@ -77,6 +80,10 @@ mod tests {
             "PT1D",
             "PT5M3H",
             "PT1.5M",
+            "PT1E3S",
+            "PTNANS",
+            "PT.5S",
+            "P1W",
             "PT1.0000000001S",
             "P99999999999999999D",
         ] {

@@ -99,7 +99,10 @@ fn every_change_is_found_once_across_snapshots_pages_and_a_restart() {
         automatic.len() >= 4 && automatic.iter().all(|change| change.starts_with("broker 1")),
         "{automatic:?}"
     );
-    for query in ["until=soon", "before=1", "kind=x", "cause=x"] {
+    console
+        .get("/changes/history?until=soon")
+        .check(400, &["is not a time"]);
+    for query in ["before=1", "kind=x", "cause=x"] {
         console
             .get(&format!("/changes/history?{query}"))
             .check(400, &["nvalid"]);

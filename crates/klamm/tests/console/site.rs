@@ -69,5 +69,9 @@ fn a_read_only_user_selects_the_zone_of_shown_and_entered_times() {
             .plain_text()
             .contains("twice or never in Europe/Berlin")
     );
+    // A time of day is not a duration, and the name of another zone is not ignored.
+    for time in ["14:30:00", "2024-01-01T01:00%5BAsia/Tokyo%5D"] {
+        assert!(from(time).plain_text().contains("is not a time"), "{time}");
+    }
     bob.get("/topics/t/messages").check(200, &["2024-07-01 00:00:00"]);
 }

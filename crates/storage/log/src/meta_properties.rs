@@ -145,29 +145,8 @@ fn escape(value: &str) -> String {
 
 /// Formats a time in UTC the way `java.util.Date` does, for example `Sat Nov 21 09:06:16 UTC 2026`.
 fn java_date(now: Timestamp) -> String {
-    const DAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
-    const MONTHS: [&str; 12] = [
-        "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
-    ];
-    let seconds = now.0.div_euclid(1000);
-    let days = seconds.div_euclid(86_400);
-    let second = seconds.rem_euclid(86_400);
-    // The Gregorian calendar repeats every 146,097 days; years are counted from March so that leap days come last.
-    let shifted = days + 719_468;
-    let era = shifted.div_euclid(146_097);
-    let day_of_era = shifted.rem_euclid(146_097);
-    let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month_from_march = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
-    let month = (month_from_march + 2) % 12;
-    let year = era * 400 + year_of_era + i64::from(month < 2);
-    let day_name = DAYS.get(days.rem_euclid(7) as usize).unwrap_or(&"");
-    let month_name = MONTHS.get(month as usize).unwrap_or(&"");
-    let hour = second / 3600;
-    let minute = second / 60 % 60;
-    let second = second % 60;
-    format!("{day_name} {month_name} {day:02} {hour:02}:{minute:02}:{second:02} UTC {year}")
+    let time = jiff::Timestamp::from_millisecond(now.0).unwrap_or_default();
+    time.strftime("%a %b %d %H:%M:%S UTC %Y").to_string()
 }
 
 #[cfg(test)]

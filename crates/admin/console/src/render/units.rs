@@ -1,7 +1,7 @@
 //! Formats and parses numbers, sizes, durations and times. Times are in the visitor's time zone.
 
-use jiff::civil::DateTime;
-use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp};
+use jiff::Timestamp;
+use klamm_record_text::units::parse_time_ms;
 
 use crate::time_zone;
 
@@ -69,41 +69,9 @@ pub(crate) fn time(ms: i64) -> String {
     }
 }
 
-/// Parses a time into milliseconds since the Unix epoch. Accepts `2026-03-01 14:30` with an optional zone, a duration
-/// such as `15m` before `now`, or Unix seconds or milliseconds. A small number is rejected, because it was probably
-/// meant as minutes or as an offset.
+/// Calls [`parse_time_ms`] with the visitor's time zone.
 pub(crate) fn parse_time(text: &str, now: i64) -> Result<i64, String> {
-    let text = text.trim();
-    let ago = || {
-        let span: Span = text.parse().ok()?;
-        let ago: SignedDuration = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
-        Some(now.saturating_sub(i64::try_from(ago.abs().as_millis()).ok()?))
-    };
-    let zone = time_zone::current_name();
-    let civil = || {
-        Some(
-            time_zone::current()
-                .to_ambiguous_timestamp(text.parse::<DateTime>().ok()?)
-                .unambiguous(),
-        )
-    };
-    let zoned = text.replace(" +", "+").replace(" -", "-").parse().ok();
-    let time = match text.parse::<i64>() {
-        Ok(ms @ 100_000_000_000..) => Some(ms),
-        Ok(seconds @ 1_000_000_000..) => Some(seconds * 1000),
-        Ok(_) => None,
-        Err(_) => {
-            let time = zoned.map(Ok).or_else(civil).transpose().map_err(|_| {
-                format!("The time “{text}” occurs twice or never in {zone}. Add its offset from UTC, such as +01:00.")
-            })?;
-            time.map(Timestamp::as_millisecond).or_else(ago)
-        }
-    };
-    time.ok_or_else(|| {
-        format!(
-            "Invalid time “{text}”. Use 2026-03-01 14:30 ({zone}), an age such as 15m or 2h, or Unix seconds or milliseconds."
-        )
-    })
+    parse_time_ms(text, now, &time_zone::current())
 }
 
 #[cfg(test)]
@@ -123,22 +91,5 @@ mod tests {
             [1_500, -1, i64::MAX].map(time),
             ["1970-01-01 00:00:01.500", "-1", "9223372036854775807"]
         );
-    }
-
-    #[test]
-    fn times_are_parsed_in_all_accepted_formats() {
-        let check =
-            |text: &str, expected: Option<i64>| assert_eq!(parse_time(text, 200_000_000).ok(), expected, "{text}");
-        check("1970-01-01 00:00:01.500", Some(1_500));
-        check("1970-01-02", Some(86_400_000));
-        check("1970-01-01T02:00:00+01:00", Some(3_600_000));
-        check("1970-01-01 02:00 +01:00", Some(3_600_000));
-        check(" 1700000000123 ", Some(1_700_000_000_123));
-        check("1700000000", Some(1_700_000_000_000));
-        check("15", None);
-        check("15m", Some(199_100_000));
-        check("1d ago", Some(113_600_000));
-        check("yesterday", None);
-        check("", None);
     }
 }

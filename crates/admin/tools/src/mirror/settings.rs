@@ -4,7 +4,6 @@ use klamm_mirror::status::{Finding, FindingKind};
 use klamm_mirror::{Definition, SourceLocation};
 
 use crate::balance::number;
-use crate::date_time::parse_date_time;
 use crate::failure::{Failure, bail, failure};
 use crate::options::Options;
 
@@ -121,19 +120,10 @@ fn split_patterns(list: &str) -> Vec<&str> {
     patterns
 }
 
-/// Parses an ISO 8601 date or time, milliseconds since the Unix epoch, or an age with the unit s, m, h or d.
+/// Parses a time that is not in the future.
 fn parse_time(text: &str, now_ms: i64) -> Option<i64> {
-    let subtract_age = |(unit, unit_ms): (char, i64)| {
-        let count: u32 = text.strip_suffix(unit)?.parse().ok()?;
-        Some(now_ms.saturating_sub(i64::from(count) * unit_ms).max(0))
-    };
-    let mut units = [('s', 1000), ('m', 60_000), ('h', 3_600_000), ('d', 86_400_000)].into_iter();
-    units
-        .find_map(subtract_age)
-        .or_else(|| text.parse().ok())
-        .or_else(|| parse_date_time(text))
-        .or_else(|| parse_date_time(&format!("{text}T00:00:00")))
-        .filter(|time| (0..=now_ms).contains(time))
+    let time_ms = crate::verbs::time::parse_instant(text, now_ms).ok()?;
+    (time_ms <= now_ms).then_some(time_ms)
 }
 
 #[cfg(test)]
@@ -153,11 +143,11 @@ mod tests {
     fn a_start_time_is_a_past_time_or_an_age() {
         let check = |text: &str, expected: Option<i64>| assert_eq!(parse_time(text, 100_000_000), expected, "{text}");
         check("2h", Some(92_800_000));
-        check("4000000000d", Some(0));
-        check("1234", Some(1234));
+        check("1h30m", Some(94_600_000));
+        check("1970-01-01T00:00:01.5Z", Some(1500));
         check("1970-01-01T01:00:01+01:00", Some(1000));
         check("1970-01-02", Some(86_400_000));
-        for invalid in ["1970-01-03", "-2h", "-1", "h", ""] {
+        for invalid in ["1970-01-03", "1234", "-1", "h", ""] {
             check(invalid, None);
         }
     }
