@@ -31,6 +31,7 @@ mod snapshot;
 mod units;
 
 pub use assignment::{Assignment, plan_assignment};
+pub use bytesize::ByteSize;
 pub use obstacle::{BlockedPartition, Obstacle};
 pub use options::{Goal, Options, Scope};
 pub use plan::{BrokerLoad, BrokerSummary, DirectorySummary, Move, Note, Plan, Reason, ReplicaCopy};
@@ -38,4 +39,4 @@ pub use planning::plan;
 pub use snapshot::{
     Broker, BrokerState, Directory, DirectorySpace, FutureReplica, Partition, Replica, ReplicaChange, Snapshot,
 };
-pub use units::{ByteSize, TimeSpan};
+pub use units::TimeSpan;

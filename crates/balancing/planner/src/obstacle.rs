@@ -7,7 +7,7 @@ use std::time::Duration;
 use klamm_types::TopicPartition;
 
 use crate::plan::Reason;
-use crate::units::{ByteSize, TimeSpan};
+use crate::{ByteSize, TimeSpan};
 
 /// A partition that should move, with the reason why it does not.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use klamm_types::TopicPartition;
 
+use crate::ByteSize;
 use crate::obstacle::BlockedPartition;
 use crate::snapshot::DirectorySpace;
-use crate::units::ByteSize;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {

@@ -397,7 +397,7 @@ fn stray_data_is_shown_with_its_size_and_remedy() {
             .unwrap();
         cluster.restart(3).await;
         time::sleep(Duration::from_secs(70)).await;
-        let expected = "5 kB of stray data in 1 directory (/log/*-stray)";
+        let expected = "5.0 kB of stray data in 1 directory (/log/*-stray)";
         check(
             &cluster,
             "",

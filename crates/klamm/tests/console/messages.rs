@@ -259,7 +259,7 @@ fn a_row_expands_to_indented_json_and_whole_headers() {
     let page = console.get("/topics/t/messages");
     let escaped = trace.replace("<b>", "&lt;b&gt;");
     page.check(200, &["\n  'last': [\n    1\n  ]\n}", &escaped]);
-    assert!(page.rows()[0][4].ends_with("x… JSON, 1 KiB 1 header"));
+    assert!(page.rows()[0][4].ends_with("x… JSON, 1022 B 1 header"));
     let text = page.text();
     let (unfolded, _) = text.split_once("<details").unwrap();
     assert_eq!(unfolded.matches("<label").count(), 1);

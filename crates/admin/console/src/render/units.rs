@@ -1,5 +1,6 @@
 //! Formats and parses numbers, sizes, durations and times. Times are in the visitor's time zone.
 
+use bytesize::ByteSize;
 use jiff::Timestamp;
 use klamm_record_text::units::parse_time_ms;
 
@@ -24,16 +25,13 @@ pub(crate) fn plural(number: impl ToString, noun: &str) -> String {
     format!("{number} {noun}{}", if number == "1" { "" } else { "s" })
 }
 
-/// Formats a size as `1.5 MiB`.
+/// Formats a size as `1.5 MiB` or `2 MiB`. A rate can be a fraction of a byte.
 pub(crate) fn bytes(amount: f64) -> String {
-    let mut amount = amount;
-    let mut unit = "B";
-    for larger in ["KiB", "MiB", "GiB", "TiB", "PiB"] {
-        if amount >= 1000.0 {
-            (amount, unit) = (amount / 1024.0, larger);
-        }
+    if amount < 100.0 {
+        format!("{} B", rate(amount))
+    } else {
+        ByteSize(amount.round() as u64).to_string().replace(".0 ", " ")
     }
-    format!("{} {unit}", rate(amount))
 }
 
 /// Formats a rate, with one decimal if it is below 100 and not whole.

@@ -165,12 +165,8 @@ fn bytes(value: i64) -> u64 {
     u64::try_from(value).unwrap_or(0)
 }
 
-fn format_size(bytes: u64) -> String {
-    match bytes {
-        0..10_000_000 => format!("{} kB", bytes / 1000),
-        10_000_000..10_000_000_000 => format!("{} MB", bytes / 1_000_000),
-        _ => format!("{} GB", bytes / 1_000_000_000),
-    }
+fn format_size(bytes: u64) -> bytesize::Display {
+    bytesize::ByteSize(bytes).display().si()
 }
 
 const TOPICS_SHOWN: usize = 5;

@@ -168,7 +168,8 @@ fn describe_disks(disks: &[DiskStatus]) -> String {
         .filter_map(|disk| Some((used_percent(disk)?, disk.free_bytes?)));
     let mut parts = Vec::new();
     if let Some((percent, free_bytes)) = usage.max() {
-        parts.push(format!("{percent}% used, {:.1} GB free", free_bytes as f64 / 1e9));
+        let free = bytesize::ByteSize(free_bytes).display().si();
+        parts.push(format!("{percent}% used, {free} free"));
         if disks.len() > 1 {
             parts.push(format!("fullest of {}", disks.len()));
         }

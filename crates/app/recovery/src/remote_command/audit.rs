@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use bytesize::ByteSize;
 use klamm_remote::tools::{self, Orphan, OrphanFilter, Verdict, Verification};
 use klamm_types::Uuid;
 
-use super::{Connection, Session, format_size, plural};
+use super::{Connection, Session, plural};
 
 #[derive(Debug, clap::Args)]
 pub struct VerifyOptions {
@@ -61,10 +62,7 @@ pub(super) async fn verify(session: &Session, options: &VerifyOptions) -> anyhow
         .context(UNKNOWN)?;
     print_findings(session, &found);
     let segments = plural(found.segments, "segment");
-    session.print(&format!(
-        "Checked {segments} ({}) in {bucket}.",
-        format_size(found.bytes)
-    ));
+    session.print(&format!("Checked {segments} ({}) in {bucket}.", ByteSize(found.bytes)));
     let mut scope = "";
     if options.ignore_unrestored && !found.unrestored_segments.is_empty() {
         found.unrestored_segments.clear();
@@ -160,7 +158,7 @@ pub(super) async fn collect(session: &Session, options: &GcOptions) -> anyhow::R
 fn summarize(orphans: &[Orphan]) -> String {
     let objects = || orphans.iter().flat_map(Orphan::objects);
     let bytes = objects().map(|object| object.size_bytes).sum();
-    format!("{} ({})", plural(objects().count(), "object"), format_size(bytes))
+    format!("{} ({})", plural(objects().count(), "object"), ByteSize(bytes))
 }
 
 const UNKNOWN: &str = "Cannot determine whether records are missing";

@@ -183,7 +183,3 @@ fn plural(count: impl TryInto<u64>, noun: &str) -> String {
     let count = count.try_into().unwrap_or(u64::MAX);
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
-
-fn format_size(bytes: u64) -> String {
-    indicatif::BinaryBytes(bytes).to_string()
-}

@@ -2,10 +2,11 @@
 
 use std::ops::Range;
 
+use bytesize::ByteSize;
 use klamm_remote::tools::{RestoredPartition, StoredTopic, TopicPlan};
 use klamm_types::{Offset, PartitionId, Timestamp};
 
-use super::{Session, format_size, plural};
+use super::{Session, plural};
 
 pub(super) fn print_plan(session: &Session, topic: &StoredTopic, plan: &TopicPlan) {
     if let Some(source) = topic.copy_of {
@@ -19,7 +20,7 @@ pub(super) fn print_plan(session: &Session, topic: &StoredTopic, plan: &TopicPla
                 _ => format!("partition {partition}, lineage {number}"),
             };
             let offsets = format_offsets(&lineage.offsets());
-            let size = format_size(lineage.size_bytes());
+            let size = ByteSize(lineage.size_bytes());
             let time =
                 format_time(lineage.last_upload).map_or_else(String::new, |time| format!(", last upload {time}"));
             session.print(&format!(
