@@ -22,7 +22,7 @@ impl Site {
 
     /// Returns the absolute URL of a route, or `None` if `klamm.console.url` is not set.
     pub(crate) fn public_url(&self, route: &str) -> Option<String> {
-        self.0.as_ref().map(|url| format!("{}{}{route}", url.origin, url.path))
+        self.0.as_ref().map(|url| format!("{}{route}", url.text))
     }
 
     /// Returns whether a request comes from a page at the public URL. A proxy may have replaced the `Host` header.

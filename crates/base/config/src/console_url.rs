@@ -1,5 +1,7 @@
 //! Parses the console's public URL, and checks the settings for single sign-on.
 
+use url::Url;
+
 use crate::console_users::ConsoleUsers;
 use crate::error::ConfigError;
 use crate::http_listeners::is_loopback;
@@ -9,7 +11,9 @@ use crate::{Key, keys};
 /// An HTTP URL without credentials or a query. It has no characters that need escaping in HTML or in a cookie.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BaseUrl {
-    /// The scheme, the host and any port.
+    /// The URL as configured, without a trailing slash. An identity provider compares a redirect URL literally.
+    pub text: String,
+    /// The scheme, the host and any port, normalized as in a browser's `Origin` header.
     pub origin: String,
     /// The path without a trailing slash, so the root path is empty.
     pub path: String,
@@ -23,28 +27,30 @@ impl BaseUrl {
         Self::parse(&config.get(keys::KLAMM_CONSOLE_URL)?)
     }
 
-    fn parse(url: &str) -> Option<Self> {
-        let (scheme, rest) = url.trim_end_matches('/').split_once("://")?;
-        let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-        let host = match authority.rsplit_once(':').filter(|_| !authority.ends_with(']')) {
-            Some((host, port)) => port.parse::<u16>().ok().map(|_| host)?,
-            None => authority,
-        };
-        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~:/[]%".contains(&byte);
-        let is_valid = matches!(scheme, "http" | "https")
-            && !host.is_empty()
-            && rest.bytes().all(is_plain)
-            && path
-                .split('/')
-                .skip(1)
-                .all(|segment| !matches!(segment, "" | "." | ".."));
-        is_valid.then(|| Self {
-            origin: format!("{scheme}://{authority}"),
+    fn parse(text: &str) -> Option<Self> {
+        let text = text.trim_end_matches('/');
+        let url = parse_plain_http_url(text)?;
+        let path = url.path().trim_end_matches('/');
+        // Routes are matched literally, so the path must already be in the form that a browser sends.
+        let is_normalized = text.split('/').skip(3).eq(path.split('/').skip(1)) && !path.contains("//");
+        is_normalized.then_some(Self {
+            text: text.to_owned(),
+            origin: url.origin().ascii_serialization(),
             path: path.to_owned(),
-            has_tls: scheme == "https",
-            is_loopback: is_loopback(host.trim_matches(['[', ']'])),
+            has_tls: url.scheme() == "https",
+            is_loopback: is_loopback(url.host_str()?.trim_matches(['[', ']'])),
         })
     }
+}
+
+/// Parses an HTTP URL that has no credentials, no query and no characters that need escaping.
+pub(crate) fn parse_plain_http_url(text: &str) -> Option<Url> {
+    // The library would repair a wrong number of slashes, but the callers use the text as it is.
+    let rest = text.strip_prefix("http://").or(text.strip_prefix("https://"))?;
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~:/[]%".contains(&byte);
+    Url::parse(text)
+        .ok()
+        .filter(|_| !rest.starts_with('/') && rest.bytes().all(is_plain))
 }
 
 /// Returns an error if the public URL or the settings for single sign-on are invalid. The message omits the URLs, because they

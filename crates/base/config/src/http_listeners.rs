@@ -5,7 +5,7 @@
 
 use std::net::IpAddr;
 
-use crate::console_url::BaseUrl;
+use crate::console_url::{BaseUrl, parse_plain_http_url};
 use crate::console_users::ConsoleUsers;
 use crate::error::ConfigError;
 use crate::keys;
@@ -131,16 +131,11 @@ pub(crate) fn console_login_error(config: &NodeConfig) -> Option<ConfigError> {
 /// contain a password.
 pub(crate) fn schema_registry_error(config: &NodeConfig) -> Option<ConfigError> {
     let urls = config.get(keys::KLAMM_CONSOLE_REGISTRY_URL);
-    let is_valid = |url: &String| {
-        let rest = url.strip_prefix("http://").or_else(|| url.strip_prefix("https://"));
-        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~:/[]%".contains(&byte);
-        rest.is_some_and(|rest| !rest.is_empty() && !rest.starts_with([':', '/']) && rest.bytes().all(is_plain))
-    };
     let user_info = config.get(keys::KLAMM_CONSOLE_REGISTRY_USER_INFO);
     let message = if urls.iter().any(|url| url.contains('@')) {
         "klamm.console.schema.registry.url must not contain credentials. Move them to \
          klamm.console.schema.registry.basic.auth.user.info."
-    } else if !urls.iter().all(is_valid) {
+    } else if !urls.iter().all(|url| parse_plain_http_url(url).is_some()) {
         "klamm.console.schema.registry.url accepts only URLs such as http://registry:8081 or https://registry/path."
     } else if user_info.is_some() && config.get(keys::KLAMM_CONSOLE_REGISTRY_TOKEN).is_some() {
         "Set only one of klamm.console.schema.registry.basic.auth.user.info and \
@@ -282,6 +277,9 @@ mod tests {
             "http://a/../b",
             "http://a/b;c",
             "http://a?b",
+            "http://[a",
+            "http://a/%2e%2e/b",
+            "http:///a",
         ] {
             check(&format!("klamm.console.url={url}"), "accepts only a URL such as");
         }
@@ -332,6 +330,7 @@ mod tests {
             "ftp://a",
             "http://a/?b",
             "http://a b",
+            "http://a:99999",
         ] {
             check(&format!("{PREFIX}.url={url}"), "accepts only URLs such as");
         }

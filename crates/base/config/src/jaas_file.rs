@@ -55,12 +55,8 @@ impl JaasFile {
 
 fn read_text(location: &str, source: &dyn ProviderSource) -> Result<String, String> {
     let location = JaasFile::expand(location, source).ok_or("its path refers to a system property that is not set")?;
-    let path = match location.strip_prefix("file:") {
-        Some(url) => url.strip_prefix("//localhost").unwrap_or(url).replace("%20", " "),
-        None if location.contains("://") => return Err("only local files are supported".to_owned()),
-        None => location,
-    };
-    let bytes = source.file(Path::new(&path)).map_err(|error| error.to_string())?;
+    let path = crate::location_path(&location).ok_or("only local files are supported")?;
+    let bytes = source.file(&path).map_err(|error| error.to_string())?;
     let bytes = bytes.ok_or("no such file")?;
     Ok(crate::decode_text(&bytes).into_owned())
 }

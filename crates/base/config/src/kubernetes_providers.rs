@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use klamm_pattern::Pattern;
+use globset::{Glob, GlobSet};
 
 use crate::config_providers::ProviderSource;
 use crate::error::ConfigError;
@@ -105,8 +105,10 @@ impl KubernetesProvider {
         key: &str,
     ) -> Result<String, ConfigError> {
         let object = KubernetesObject::parse(self.kind, path)?;
-        let invalid_glob = || ConfigError::new(format!("The key {key} of {object} is not a valid glob pattern"));
-        let glob = Pattern::new(&glob_to_regex(key)).map_err(|_| invalid_glob())?;
+        // In Java's globs, only `!` negates a class. `^` is a literal, which no Kubernetes key contains.
+        let glob = Glob::new(&key.replace("[^", "[")).and_then(|glob| GlobSet::new([glob]));
+        let glob =
+            glob.map_err(|_| ConfigError::new(format!("The key {key} of {object} is not a valid glob pattern")))?;
         if !self.objects.contains_key(&object) {
             let values = source.kubernetes_values(&object);
             let values = values.map_err(|reason| ConfigError::new(format!("Cannot read {object}: {reason}")))?;
@@ -114,7 +116,7 @@ impl KubernetesProvider {
         }
         let mut matching = Vec::new();
         for (name, value) in self.objects.get(&object).into_iter().flatten() {
-            if glob.matches(name).map_err(|_| invalid_glob())? {
+            if glob.is_match(name) {
                 matching.push(value.as_str());
             }
         }
@@ -136,30 +138,6 @@ fn is_name(text: &str) -> bool {
         && text
             .chars()
             .all(|character| is_alphanumeric(character) || matches!(character, '.' | '-'))
-}
-
-/// Translates a glob with `*`, `?` and `[…]`. Alternatives in braces cannot occur, because `}` ends the variable.
-fn glob_to_regex(glob: &str) -> String {
-    let mut regex = String::new();
-    let mut is_in_brackets = false;
-    for character in glob.chars() {
-        match character {
-            '*' if !is_in_brackets => regex.push_str(".*"),
-            '?' if !is_in_brackets => regex.push('.'),
-            '!' if is_in_brackets && regex.ends_with('[') => regex.push('^'),
-            '[' if !is_in_brackets => {
-                is_in_brackets = true;
-                regex.push('[');
-            }
-            ']' if is_in_brackets => {
-                is_in_brackets = false;
-                regex.push(']');
-            }
-            _ if character.is_ascii_punctuation() && character != '-' => regex.extend(['\\', character]),
-            _ => regex.push(character),
-        }
-    }
-    regex
 }
 
 #[cfg(test)]
@@ -231,6 +209,7 @@ mod tests {
         check("${secrets:kafka/ca:*.crt}", Ok("A\nB"));
         check("${secrets:kafka/ca:a?crt}", Ok("dash\nA"));
         check("${secrets:kafka/ca:[!a].crt}", Ok("B"));
+        check("${secrets:kafka/ca:[^a].crt}", Ok("A"));
         check("${secrets:kafka/ca:[a-b].crt}", Ok("A\nB"));
         check("${maps:limits:low*}", Ok("1,0"));
         check("${nodes:worker-1:topology.kubernetes.io/zone}", Ok("zone-a"));

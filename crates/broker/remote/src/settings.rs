@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use klamm_cloud_store::{CloudSettings, Provider, is_ignored_option};
 use klamm_config::{AIVEN_STORAGE_MANAGER, LOCAL_TIERED_STORAGE, NodeConfig, keys};
+use url::{Position, Url};
 
 use crate::error::{Result, TieringError};
 
@@ -138,7 +139,7 @@ impl StorageSettings {
     }
 }
 
-fn parse_url(url: &str, rsm: &mut PrefixedKeys) -> Result<(Location, String)> {
+fn parse_url(text: &str, rsm: &mut PrefixedKeys) -> Result<(Location, String)> {
     // The message does not repeat the URL, which may have credentials by mistake.
     let malformed = || {
         invalid(
@@ -146,15 +147,25 @@ fn parse_url(url: &str, rsm: &mut PrefixedKeys) -> Result<(Location, String)> {
              file:///DIRECTORY, without credentials or a query.",
         )
     };
-    let (scheme, rest) = url.split_once("://").ok_or_else(malformed)?;
-    if scheme == "file" && rest.starts_with('/') {
-        return Ok((Location::Directory(rest.into()), String::new()));
+    let url = Url::parse(text).map_err(|_| malformed())?;
+    // Object keys and directory names are literal, so the path must not be percent-encoded or normalized.
+    let path = text.strip_prefix(&url[..Position::AfterHost]).ok_or_else(malformed)?;
+    if url.scheme() == "file" && !url.has_host() && path.starts_with('/') {
+        return Ok((Location::Directory(path.into()), String::new()));
     }
-    let (_, provider) = SCHEMES.iter().find(|(name, _)| *name == scheme).ok_or_else(malformed)?;
-    let (bucket, path) = rest.split_once('/').unwrap_or((rest, ""));
-    if bucket.is_empty() || rest.contains(['@', '?']) || bucket.contains(':') {
-        return Err(malformed());
-    }
+    let (_, provider) = SCHEMES
+        .iter()
+        .find(|(name, _)| *name == url.scheme())
+        .ok_or_else(malformed)?;
+    // A password with an unescaped slash would end up in the path.
+    let bucket = url
+        .host_str()
+        .filter(|_| !text.contains(['@', '?']))
+        .ok_or_else(malformed)?;
+    let path = path
+        .strip_prefix('/')
+        .or(path.is_empty().then_some(""))
+        .ok_or_else(malformed)?;
     let prefix = match path.trim_end_matches('/') {
         "" => String::new(),
         path => format!("{path}/"),
@@ -198,10 +209,11 @@ fn cloud_location(
         if rsm.flag("storage.aws.checksum.check.enabled")? == Some(true) {
             options.insert("aws_checksum_algorithm".to_owned(), "sha256".to_owned());
         }
-        let endpoint = options.get("endpoint").and_then(|url| url.split_once("://"));
+        let endpoint = options.get("endpoint");
+        let is_address = endpoint.is_some_and(|url| Url::parse(url).is_ok_and(|url| url.domain().is_none()));
+        let endpoint = endpoint.and_then(|url| url.split_once("://"));
         let endpoint = endpoint.map(|(scheme, host)| (scheme.to_owned(), host.to_owned()));
-        let is_address = |host: &str| host.starts_with('[') || host.split([':', '/']).next().is_some_and(is_ipv4);
-        let is_possible = !bucket.contains('.') && !endpoint.as_ref().is_some_and(|(_, host)| is_address(host));
+        let is_possible = !bucket.contains('.') && !is_address;
         let is_path_style = rsm.flag("storage.s3.path.style.access.enabled")?;
         if is_possible && !is_path_style.unwrap_or(!prefers_virtual_host) {
             options.insert("virtual_hosted_style_request".to_owned(), "true".to_owned());
@@ -237,10 +249,6 @@ fn cloud_location(
         storage_class: rsm.take("storage.s3.storage.class"),
         credentials_file: rsm.take("storage.aws.credentials.file").map(PathBuf::from),
     }))
-}
-
-fn is_ipv4(host: &str) -> bool {
-    format!("{host}:0").parse::<klamm_io::SocketAddr>().is_ok()
 }
 
 /// Converts an Azure connection string to options.
@@ -462,6 +470,8 @@ pub(crate) mod tests {
         for (url, expected) in [
             ("s3://bucket", "s3://bucket/"),
             ("gs://bucket/a/b/", "gs://bucket/a/b/"),
+            ("s3://Bucket/a b/é", "s3://Bucket/a b/é/"),
+            ("file:///a b/%20#/../c", "file:///a b/%20#/../c/"),
             ("az://container/a", "az://container/a/"),
             ("file:///mnt/tier", "file:///mnt/tier/"),
         ] {
@@ -475,6 +485,8 @@ pub(crate) mod tests {
             ("bucket", "must be s3://"),
             ("file://relative", "must be s3://"),
             ("s3://id:secret@bucket", "without credentials"),
+            ("s3://id:/secret@bucket", "without credentials"),
+            ("s3://bucket:9000/a", "must be s3://"),
             ("s3://bucket/a/../b", "key prefix"),
             ("s3://bucket\nrsm.config.chunk.size=0", "rsm.config.chunk.size"),
             ("s3://bucket\nrsm.config.compression.enabled=secret", "true or false"),

@@ -4,10 +4,9 @@
 
 use std::path::{Path, PathBuf};
 
-use klamm_config::ProviderSource;
+use klamm_config::{ProviderSource, location_path};
 use klamm_config_loader::LocalSource;
 use klamm_server::ROOT_LOGGER;
-use percent_encoding::percent_decode_str;
 use tracing::level_filters::LevelFilter;
 
 use super::file::Rotation;
@@ -165,21 +164,15 @@ fn log4j_paths(source: LocalSource<'_>, properties_file: Option<&Path>) -> Vec<P
         let locations = list
             .split(',')
             .map(|location| location.trim().trim_matches(['"', '\'']));
-        return locations.map(location_path).collect();
+        // A remote URL is reported as a file that does not exist.
+        return locations
+            .map(|location| location_path(location).unwrap_or_else(|| location.into()))
+            .collect();
     }
     let siblings = properties_file
         .into_iter()
         .flat_map(|file| LOG4J_FILES.map(|name| file.with_file_name(name)));
     siblings.filter(|path| source.exists(path)).take(1).collect()
-}
-
-/// Converts a path or a `file:` URI to a path. Only a URI is percent-decoded.
-fn location_path(location: &str) -> PathBuf {
-    let Some(uri) = location.strip_prefix("file:") else {
-        return PathBuf::from(location);
-    };
-    let encoded = uri.strip_prefix("//").unwrap_or(uri);
-    PathBuf::from(percent_decode_str(encoded).decode_utf8_lossy().into_owned())
 }
 
 /// The loggers of the lines that Testcontainers waits for. In Kafka's images, the root level does not hide those lines.
@@ -320,17 +313,6 @@ mod tests {
                 backups: 9,
             };
             assert_eq!((settings.format, settings.rotation), (Format::Text, rotation));
-        }
-    }
-
-    #[test]
-    fn only_a_file_uri_is_percent_decoded() {
-        for (location, expected) in [
-            ("file:/x/sp%20ace/a+b.yaml", "/x/sp ace/a+b.yaml"),
-            ("file:///%C3%A9/100%", "/é/100%"),
-            ("/x/sp%20ace", "/x/sp%20ace"),
-        ] {
-            assert_eq!(location_path(location), Path::new(expected));
         }
     }
 

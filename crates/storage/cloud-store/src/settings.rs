@@ -6,13 +6,14 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use hyper::Uri;
-use klamm_io::{Io, ProcessEnvironment, SocketAddr};
+use klamm_io::{Io, ProcessEnvironment};
 use object_store::aws::AmazonS3Builder;
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::client::HttpConnector;
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::{ClientConfigKey, ClientOptions, RetryConfig};
 use serde_json::Value;
+use url::Url;
 
 use crate::credentials_file::CredentialsFile;
 use crate::external_account::{ExternalAccount, FILE_BYTES_MAX};
@@ -202,17 +203,10 @@ fn validate(name: &str, value: &str) -> Result<(), String> {
     }
 }
 
+/// `object_store` parses an endpoint with both libraries, and each accepts texts that the other rejects.
 fn is_http_url(text: &str) -> bool {
-    let Ok(url) = text.parse::<Uri>() else { return false };
-    let (Some("http" | "https"), Some(authority)) = (url.scheme_str(), url.authority()) else {
-        return false;
-    };
-    let host = authority.host();
-    let has_valid_port = authority.as_str().ends_with(host) || authority.port_u16().is_some();
-    let last_label = host.rsplit('.').next().unwrap_or_default();
-    let is_address =
-        host.starts_with('[') || (!last_label.is_empty() && last_label.chars().all(|c| c.is_ascii_digit()));
-    !host.is_empty() && has_valid_port && (!is_address || format!("{host}:0").parse::<SocketAddr>().is_ok())
+    let is_http = |uri: Uri| matches!(uri.scheme_str(), Some("http" | "https"));
+    text.parse().is_ok_and(is_http) && Url::parse(text).is_ok()
 }
 
 /// Returns whether `name` needs no escaping in a host name or a path. Azure's predefined containers start with `$`.

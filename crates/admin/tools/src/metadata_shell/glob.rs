@@ -1,4 +1,6 @@
 //! Matches glob paths with `*`, `?` and `{one,other}` against the metadata tree.
+//!
+//! `globset` differs from Kafka's shell: its `?` matches a byte instead of a character, and it interprets brackets and nested groups.
 
 use regex::Regex;
 
@@ -140,6 +142,8 @@ mod tests {
         };
         check("a*", "abc", true);
         check("a?", "abc", false);
+        check("Zo?", "Zoë", true);
+        check("[::1]*", "[::1]:9092", true);
         check("a.c", "abc", false);
         check("{one,other}", "other", true);
         check("{one,other}", "another", false);

@@ -96,7 +96,7 @@ impl RelyingParty {
                 .get(keys::KLAMM_CONSOLE_OIDC_CLIENT_SECRET)
                 .filter(|secret| !secret.value().is_empty()),
             authentication_method: config.get(keys::KLAMM_CONSOLE_OIDC_CLIENT_AUTHENTICATION_METHOD),
-            redirect_uri: format!("{}{}{CALLBACK_PATH}", console.origin, console.path),
+            redirect_uri: format!("{}{CALLBACK_PATH}", console.text),
             scope: scopes.join(" "),
             user_claim: config.get(keys::KLAMM_CONSOLE_OIDC_USER_CLAIM),
             expected_claims,
