@@ -4,6 +4,7 @@
 
 use axum::http::header::{COOKIE, ORIGIN};
 use axum::http::{HeaderMap, Uri};
+use cookie::{Cookie, SameSite, time};
 use klamm_config::{BaseUrl, NodeConfig};
 
 use crate::guard::Peer;
@@ -58,11 +59,13 @@ impl Site {
     pub(crate) fn set_cookie(&self, peer: Peer, name: &str, value: &str, seconds: Option<u32>) -> String {
         let path = Some(self.base_path()).filter(|path| !path.is_empty()).unwrap_or("/");
         let has_tls = self.0.as_ref().map_or(peer.has_tls, |url| url.has_tls);
-        let secure = if has_tls { "; Secure" } else { "" };
-        let age = seconds
-            .map(|seconds| format!("; Max-Age={seconds}"))
-            .unwrap_or_default();
-        format!("{name}={value}; Path={path}; HttpOnly; SameSite=Lax{secure}{age}")
+        let mut cookie = Cookie::new(name, value);
+        cookie.set_path(path);
+        cookie.set_http_only(true);
+        cookie.set_same_site(SameSite::Lax);
+        cookie.set_secure(has_tls);
+        cookie.set_max_age(seconds.map(|seconds| time::Duration::seconds(seconds.into())));
+        cookie.to_string()
     }
 }
 
@@ -75,5 +78,6 @@ pub(crate) fn read_cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a 
 pub(crate) fn read_cookies(headers: &HeaderMap) -> impl Iterator<Item = (&str, &str)> {
     let lines = headers.get_all(COOKIE).into_iter();
     let cookies = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
-    cookies.filter_map(|cookie| str::from_utf8(cookie.trim_ascii()).ok()?.split_once('='))
+    let cookies = cookies.filter_map(|bytes| Cookie::parse(str::from_utf8(bytes).ok()?).ok());
+    cookies.filter_map(|cookie| cookie.name_raw().zip(cookie.value_raw()))
 }

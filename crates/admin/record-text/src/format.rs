@@ -71,7 +71,7 @@ impl Format {
         let mut json = JsonWriter::new(bytes_max);
         match self {
             Self::Auto | Self::Text => json.string(str::from_utf8(bytes).map_err(|_| "it is not valid UTF-8")?),
-            Self::Hex => json.string(&to_hex(bytes)),
+            Self::Hex => json.string(&const_hex::encode(bytes)),
             Self::Base64 => json.bytes(bytes),
             Self::Int16 => json.literal(i16::from_be_bytes(to_array(bytes)?)),
             Self::Int32 => json.literal(i32::from_be_bytes(to_array(bytes)?)),
@@ -143,24 +143,8 @@ fn to_array<const N: usize>(bytes: &[u8]) -> Result<[u8; N], String> {
     bytes.try_into().map_err(|_| format!("its size is not {N} bytes"))
 }
 
-pub fn to_hex(bytes: &[u8]) -> String {
-    let nibbles = bytes.iter().flat_map(|byte| [byte >> 4, byte & 0xf]);
-    nibbles
-        .filter_map(|nibble| char::from_digit(nibble.into(), 16))
-        .collect()
-}
-
 fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let mut digits = text
-        .strip_prefix("0x")
-        .unwrap_or(text)
-        .chars()
-        .filter(|digit| !digit.is_whitespace());
-    let mut bytes = Vec::new();
-    while let Some(high) = digits.next() {
-        bytes.push((high.to_digit(16)? * 16 + digits.next()?.to_digit(16)?) as u8);
-    }
-    Some(bytes)
+    const_hex::decode(text.split_whitespace().collect::<String>()).ok()
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ pub mod units;
 
 pub use decoding::{DecodedPayload, EncodedPayload, SchemaLink, TopicFormats};
 pub use filter::{RecordFilter, SearchScope, parse_partitions};
-pub use format::{Format, to_hex};
+pub use format::Format;
 pub use json_escapes::unescape_json;
 pub use json_record::{JsonField, JsonRecord, write_json_record};
 pub use json_text::write_compact_json;

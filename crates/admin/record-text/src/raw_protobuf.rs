@@ -7,7 +7,6 @@ use klamm_schema::{JsonWriter, WriteResult};
 use prost::encoding::{WireType, decode_key, decode_varint};
 
 use crate::as_text;
-use crate::format::to_hex;
 
 enum WireValue<'a> {
     Varint(i64),
@@ -82,7 +81,7 @@ fn write_value(value: &WireValue<'_>, depth: usize, json: &mut JsonWriter) -> Wr
             match (may_be_message.then(|| parse(bytes)).flatten(), text) {
                 (Some(fields), _) => write_message(fields, depth + 1, json),
                 (None, Some(text)) => json.string(text),
-                (None, None) => json.string(&format!("0x{}", to_hex(bytes))),
+                (None, None) => json.string(&const_hex::encode_prefixed(bytes)),
             }
         }
     }

@@ -73,10 +73,7 @@ mod tests {
     use super::*;
 
     fn format_record(class: &str, key: Option<&str>, value: Option<&str>) -> Result<String, String> {
-        let bytes = |hex: &str| -> Bytes {
-            let digit = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
-            (0..hex.len()).step_by(2).map(digit).collect()
-        };
+        let bytes = |hex: &str| Bytes::from(const_hex::decode(hex).unwrap());
         let record = crate::testing::record("__consumer_offsets", 0, 7, key.map(bytes), value.map(bytes));
         let mut out = Vec::new();
         let written = InternalFormatter::from_class(class).unwrap().write(&record, &mut out);

@@ -285,12 +285,8 @@ pub(crate) fn display_program_name(started_as: &str) -> String {
 
 /// Quotes a word for the shell if necessary.
 pub(crate) fn shell_quote(word: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+@%:,=".contains(c);
-    if word.chars().all(is_plain) {
-        word.to_owned()
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
-    }
+    // Quoting fails only for a NUL character, which no argument or path contains.
+    shlex::try_quote(word).unwrap_or(word.into()).into_owned()
 }
 
 /// Returns commands to paste. They have an address, because the user's shell may select another cluster.
@@ -375,7 +371,7 @@ mod tests {
         check("target/release/klamm", "target/release/klamm");
         check("klamm", "klamm");
         check("/opt/my programs/klamm", "'/opt/my programs/klamm'");
-        check("/it's/klamm", r"'/it'\''s/klamm'");
+        check("/it's/klamm", r#""/it's/klamm""#);
         assert_eq!(shell_quote("[::1]:9092"), "'[::1]:9092'");
     }
 }

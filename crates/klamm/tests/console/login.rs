@@ -161,7 +161,7 @@ fn the_console_serves_tls_with_its_own_key_store() {
     assert!(
         response
             .header("set-cookie")
-            .ends_with("; HttpOnly; SameSite=Lax; Secure"),
+            .contains("; HttpOnly; SameSite=Lax; Secure;"),
         "{}",
         response.head
     );

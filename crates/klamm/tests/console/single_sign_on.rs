@@ -59,7 +59,7 @@ fn a_visitor_has_only_the_rights_of_the_principal_in_every_role() {
         assert!(
             response
                 .header("set-cookie")
-                .ends_with("HttpOnly; SameSite=Lax; Secure")
+                .contains("; HttpOnly; SameSite=Lax; Secure;")
         );
         let status = |line| http_request(console.port, line, &cookie_of(&response), "").status;
         eventually("the ACL applies", || (status("GET /topics/t") == 200).then_some(()));

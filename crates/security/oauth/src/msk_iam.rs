@@ -70,13 +70,19 @@ fn presign(region: &str, credentials: &AwsCredentials, now: jiff::Timestamp) -> 
         "Action=kafka-cluster%3AConnect&X-Amz-Algorithm={ALGORITHM}&X-Amz-Credential={credential}&X-Amz-Date={time}\
          &X-Amz-Expires={LIFETIME_SECONDS}{session}&X-Amz-SignedHeaders=host"
     );
-    let request = format!("GET\n/\n{query}\nhost:{host}\n\nhost\n{}", to_hex(&Sha256::digest(b"")));
-    let message = format!("{ALGORITHM}\n{time}\n{scope}\n{}", to_hex(&Sha256::digest(request)));
+    let request = format!(
+        "GET\n/\n{query}\nhost:{host}\n\nhost\n{}",
+        const_hex::encode(Sha256::digest(b""))
+    );
+    let message = format!(
+        "{ALGORITHM}\n{time}\n{scope}\n{}",
+        const_hex::encode(Sha256::digest(request))
+    );
     let secret = format!("AWS4{}", credentials.secret_access_key.value()).into_bytes();
     let key = scope.split('/').fold(secret, |key, part| sign(&key, part));
     format!(
         "https://{host}/?{query}&X-Amz-Signature={}",
-        to_hex(&sign(&key, &message))
+        const_hex::encode(sign(&key, &message))
     )
 }
 
@@ -84,10 +90,6 @@ fn sign(key: &[u8], message: &str) -> Vec<u8> {
     let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC accepts a key of any length");
     mac.update(message.as_bytes());
     mac.finalize().into_bytes().to_vec()
-}
-
-fn to_hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";

@@ -166,7 +166,7 @@ impl DirName {
 
 /// Returns the directory name of a future, deleted or stray replica. `id` makes the name unique.
 pub fn marked_dir_name(topic_partition: &TopicPartition, kind: DirKind, id: Uuid) -> String {
-    let id: String = id.0.iter().map(|byte| format!("{byte:02x}")).collect();
+    let id = const_hex::encode(id.0);
     let tail = format!("-{}.{id}{}", topic_partition.partition, kind.suffix());
     // A future directory keeps the full topic name, because it later becomes the current directory.
     let topic_length_max = match kind {

@@ -1,8 +1,6 @@
 //! Formats distinguished names like Java's `X500Principal.getName()` (RFC 2253). This text is a client's principal, so
 //! ACLs must match it.
 
-use std::fmt::Write;
-
 use bcder::Tag;
 use num_bigint::BigUint;
 
@@ -55,10 +53,7 @@ fn attribute(attribute: &Element) -> Result<String, Malformed> {
         Some((_, keyword)) => (*keyword).to_owned(),
         None => dotted_oid(object_id)?,
     };
-    Ok(value.to_der().iter().fold(format!("{name}=#"), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    }))
+    Ok(format!("{name}=#{}", const_hex::encode(value.to_der())))
 }
 
 /// Formats an object identifier whose arcs may exceed 64 bits.
@@ -135,10 +130,7 @@ mod tests {
         let mut count = 0;
         for line in JAVA_NAMES.lines() {
             let (hex, expected) = line.split_once('\t').unwrap();
-            let der: Vec<u8> = (0..hex.len())
-                .step_by(2)
-                .map(|position| u8::from_str_radix(&hex[position..position + 2], 16).unwrap())
-                .collect();
+            let der = const_hex::decode(hex).unwrap();
             let name = Element::parse(&der).unwrap();
             // The fixture uses symbols for line breaks, which Java leaves unescaped.
             let expected = expected.replace('␍', "\r").replace('␊', "\n");

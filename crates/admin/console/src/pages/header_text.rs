@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use klamm_record_text::{Format, as_text, to_hex, write_compact_json};
+use klamm_record_text::{Format, as_text, write_compact_json};
 use serde_json::Deserializer;
 
 use crate::failure::Failure;
@@ -22,7 +22,7 @@ pub(super) fn format_header((name, value): &Header) -> String {
         .map_or_else(|| quote(name), str::to_owned);
     let value = value.as_deref().unwrap_or_default();
     let value = as_text(value).map_or_else(
-        || format!("0x{}", to_hex(value)),
+        || const_hex::encode_prefixed(value),
         |text| text.replace("\r\n", "\n").replace(['\r', '\n'], "\n| "),
     );
     format!("{name}: {value}")
@@ -37,7 +37,7 @@ pub(super) fn parse_headers(text: &str, originals: &[Header]) -> Result<Vec<Head
         unedited.entry(format_header(header)).or_default().push_back(header);
         if let Some(value) = header.1.as_deref().filter(|value| as_text(value).is_none()) {
             binary_texts.insert(String::from_utf8_lossy(&header.0).into_owned());
-            binary_texts.insert(format!("0x{}", to_hex(value)));
+            binary_texts.insert(const_hex::encode_prefixed(value));
         }
     }
     let mut entries: Vec<String> = Vec::new();

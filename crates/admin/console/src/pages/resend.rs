@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::extract::{Form, Path, Query};
 use klamm_metadata::TopicImage;
-use klamm_record_text::{Field, Format, as_text, to_hex};
+use klamm_record_text::{Field, Format, as_text};
 use klamm_registry_client::ErrorKind;
 use klamm_schema::Envelope;
 use serde::de::IgnoredAny;
@@ -199,7 +199,7 @@ fn to_inputs(field: &Field<'_>, part: RecordPart) -> [String; 4] {
     // The input for the key has only one line.
     match as_text(bytes).filter(|text| part == RecordPart::Value || !text.contains(['\n', '\r'])) {
         Some(text) => plain(text.to_owned(), ""),
-        None => plain(to_hex(bytes), Format::Hex.name()),
+        None => plain(const_hex::encode(bytes), Format::Hex.name()),
     }
 }
 

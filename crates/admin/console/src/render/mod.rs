@@ -3,7 +3,6 @@
 //! All output goes through [`maud::Html`], which escapes its input, so client-supplied text never becomes HTML.
 
 mod chart;
-mod line_diff;
 mod paging;
 mod payload;
 mod schema;

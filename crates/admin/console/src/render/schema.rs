@@ -3,8 +3,8 @@
 
 use maud::{Html, html};
 use serde::de::IgnoredAny;
+use similar::{Algorithm, ChangeTag, capture_diff_slices};
 
-use super::line_diff::{self, Edit};
 use super::payload::{PayloadStyle, highlight_json, spaced_tokens};
 use super::{count, is_bidi_control, plural};
 
@@ -25,14 +25,23 @@ pub(crate) fn schema_text(text: &str) -> Html {
 pub(crate) fn schema_difference(old: &str, new: &str) -> Html {
     let old = readable_text(old);
     let new = readable_text(new);
-    let lines = line_diff::compare(&old.lines().collect::<Vec<_>>(), &new.lines().collect::<Vec<_>>());
-    let total = |kind| lines.iter().filter(|(edit, _)| *edit == kind).count();
-    if total(Edit::Kept) == lines.len() {
+    let old: Vec<&str> = old.lines().collect();
+    let new: Vec<&str> = new.lines().collect();
+    if old == new {
         return html! { p.notice { "The text is the same." } };
     }
+    if old.len() + new.len() > COMPARED_LINES_MAX {
+        return html! { p.notice { "The texts are too long to compare here. Download both versions to compare them." } };
+    }
+    let lines: Vec<_> = capture_diff_slices(Algorithm::Myers, &old, &new)
+        .iter()
+        .flat_map(|operation| operation.iter_changes(&old, &new))
+        .map(|change| (change.tag(), change.value()))
+        .collect();
+    let total = |kind| lines.iter().filter(|(edit, _)| *edit == kind).count();
     let is_near_change = |at: usize| {
         let nearby = &lines[at.saturating_sub(CONTEXT_LINES)..lines.len().min(at + CONTEXT_LINES + 1)];
-        nearby.iter().any(|(edit, _)| *edit != Edit::Kept)
+        nearby.iter().any(|(edit, _)| *edit != ChangeTag::Equal)
     };
     // The first line of each omitted range is replaced by an ellipsis.
     let shown: Vec<usize> = (0..lines.len())
@@ -41,16 +50,16 @@ pub(crate) fn schema_difference(old: &str, new: &str) -> Html {
         .collect();
     html! {
         p.faint {
-            (plural(total(Edit::Added), "line")) " added, " (count(total(Edit::Removed))) " removed."
+            (plural(total(ChangeTag::Insert), "line")) " added, " (count(total(ChangeTag::Delete))) " removed."
             @if shown.len() > LINES_MAX { " The first " (count(LINES_MAX)) " lines are shown. Download both versions to compare the rest." }
         }
         pre.payload tabindex="0" {
             code {
                 @for at in shown.into_iter().take(LINES_MAX) {
                     @match lines[at] {
-                        (Edit::Added, line) => { ins.good { "+ " (line) "\n" } },
-                        (Edit::Removed, line) => { del.bad { "- " (line) "\n" } },
-                        (Edit::Kept, line) => { @if is_near_change(at) { "  " (line) "\n" } @else { span.faint { "  …\n" } } },
+                        (ChangeTag::Insert, line) => { ins.good { "+ " (line) "\n" } },
+                        (ChangeTag::Delete, line) => { del.bad { "- " (line) "\n" } },
+                        (ChangeTag::Equal, line) => { @if is_near_change(at) { "  " (line) "\n" } @else { span.faint { "  …\n" } } },
                     }
                 }
             }
@@ -88,6 +97,8 @@ fn is_json(text: &str) -> bool {
 }
 
 const LINES_MAX: usize = 10_000;
+/// Limits the CPU time of a comparison, which grows faster than the number of lines.
+const COMPARED_LINES_MAX: usize = 100_000;
 const CONTEXT_LINES: usize = 6;
 /// The maximum indentation depth. Each nested Avro record takes three or four levels.
 const DEPTH_MAX: usize = 24;
@@ -123,5 +134,7 @@ mod tests {
         let difference = schema_difference(&old, &format!("{old}last")).into_string();
         assert!(difference.contains("1 line added, 0 removed.") && difference.contains("+ last"));
         assert_eq!(difference.matches("line\n").count(), CONTEXT_LINES);
+        let too_long = schema_difference(&old, &"line\n".repeat(COMPARED_LINES_MAX));
+        assert!(too_long.into_string().contains("too long to compare"));
     }
 }

@@ -64,12 +64,11 @@ pub(super) fn format_partition(partition: &PartitionRegistration) -> String {
 
 /// Formats a SCRAM credential. As in Kafka, nothing is redacted, because anyone who can read the file has the keys anyway.
 pub(super) fn format_scram(credential: &ScramCredential) -> String {
-    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     format!(
         "ScramCredentialData(salt={}, storedKey={}, serverKey={}, iterations={})",
-        hex(&credential.salt),
-        hex(&credential.stored_key),
-        hex(&credential.server_key),
+        const_hex::encode(&credential.salt),
+        const_hex::encode(&credential.stored_key),
+        const_hex::encode(&credential.server_key),
         credential.iterations,
     )
 }

@@ -127,8 +127,7 @@ fn expiry_details(expires_at: Option<i64>) -> Value {
 /// be guessed from the fingerprint, because the HMAC is as long and as random as a hash.
 fn fingerprint(secret: &[u8]) -> String {
     let hash = Sha256::digest(secret);
-    let digits = hash.iter().take(FINGERPRINT_BYTES).map(|byte| format!("{byte:02x}"));
-    format!("sha256:{}", digits.collect::<String>())
+    format!("sha256:{}", const_hex::encode(&hash[..FINGERPRINT_BYTES]))
 }
 
 fn mechanism(code: i8) -> &'static str {
