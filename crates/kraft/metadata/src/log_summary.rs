@@ -1,10 +1,11 @@
 //! Describes the end of a replica's log, and finds the most complete log of a leaderless partition (decision 41).
 //!
 //! ```text
-//! end offset i64 │ start of the first gap i64 │ unused i8 │ may have a gap i8 │ count i8
+//! end offset i64 │ end offset again i64 │ zero i8 │ may have a gap i8 │ count i8
 //! per leader epoch: epoch i32 │ start offset i64
 //! ```
-//! Only release 0.4.0 reports the start of a gap. Other releases repeat the end offset.
+//! Readers skip the second and third fields. Release 0.5.0 reads the summary by position, so without them an election during a
+//! rolling upgrade could not compare the logs.
 
 use std::fmt;
 
@@ -97,7 +98,7 @@ impl LogSummary {
         out.i64(self.end.0);
         out.i8(0);
         out.i8(self.may_have_gap.into());
-        // An epoch that starts at the end marks an empty log. Release 0.4.0 ignores it.
+        // An epoch that starts at the end marks an empty log.
         let marker = self.is_empty.then_some((LeaderEpoch::NONE, self.end));
         out.i8(self.epochs.len() as i8 + i8::from(self.is_empty));
         for (epoch, start) in self.epochs.iter().chain(&marker) {
@@ -110,9 +111,9 @@ impl LogSummary {
     pub fn decode(input: &mut Decoder<'_>) -> Option<Self> {
         let read_offset = |input: &mut Decoder<'_>| input.i64().ok().filter(|offset| *offset >= 0).map(Offset);
         let end = read_offset(input)?;
-        let gap_start = read_offset(input)?;
+        input.i64().ok()?;
         input.i8().ok()?;
-        let may_have_gap = input.i8().ok()? != 0 || gap_start < end;
+        let may_have_gap = input.i8().ok()? != 0;
         let mut epochs = Vec::new();
         for _ in 0..input.i8().ok()? {
             epochs.push((LeaderEpoch(input.i32().ok()?), read_offset(input)?));
