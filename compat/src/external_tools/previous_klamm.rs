@@ -11,7 +11,7 @@ use crate::program::Program;
 use crate::{layout, slot};
 
 /// The commit of the previous release, 0.5.0. Update it after each release.
-const COMMIT: &str = "7db2b340b7fed529bcd29bd5e08eca3382f3d14f";
+const COMMIT: &str = "c0c9d190dbabfce71059fff63badac4a31cdb796";
 const BINARY_VARIABLE: &str = "KLAMM_COMPAT_PREVIOUS";
 const BUILD_TIMEOUT: Duration = Duration::from_secs(3600);
 /// The build is not optimized, because that would take far longer than the case that runs it.

@@ -42,7 +42,7 @@ pub(super) fn migrate_and_roll_back(
     for to in [Klamm, Kafka] {
         for index in 0..count {
             let step = format!("node {} becomes {to}", cluster.nodes[index].id);
-            replace(&mut cluster, &mut load, &mut state, index, to, &step).context(step)?;
+            replace(&mut cluster, &mut load, &mut state, index, to, &step, |_| Ok(())).context(step)?;
         }
     }
     let report = load.finish()?;
@@ -57,12 +57,14 @@ pub(super) fn replace(
     index: usize,
     to: Implementation,
     step: &str,
+    while_stopped: impl FnOnce(&ReplicatedCluster) -> Result<()>,
 ) -> Result<()> {
     if to == Klamm {
         expect_no_obstacles(&cluster.nodes[index].properties_path(), &[])?;
     }
     load.begin_step(&format!("{step}: stop"))?;
     cluster.nodes[index].stop()?;
+    while_stopped(cluster)?;
     if to == Kafka {
         let node = &cluster.nodes[index];
         prepare_rollback(&node.properties_path(), &node.log_directory())?;

@@ -15,11 +15,12 @@ use super::load::{Load, Workload};
 use super::rolling_replacement::replace;
 use super::stored_state::StoredState;
 use crate::case::CaseContext;
-use crate::external_tools::{klamm, previous_klamm};
+use crate::external_tools::previous_klamm;
 use crate::identities::ANONYMOUS_AUTHORIZATION;
 use crate::node::Implementation::Klamm;
 use crate::node::{Member, Quorum, Role, free_ports};
 use crate::operations::schema_registry::wait_for_response;
+use crate::program::Program;
 use crate::swap::now_ms;
 use crate::{layout, topic};
 
@@ -49,20 +50,31 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
     let mut cluster = ReplicatedCluster::start(nodes, &properties)?;
     let mut state = StoredState::create(&mut cluster)?;
     let source = start_source(context.directory)?;
-    run_mirror(&cluster, &format!("create main --source {}", source.address()))?;
+    let creation = format!("mirror create main --source {}", source.address());
+    tool(&previous_klamm::binary(), &cluster, &creation).run_checked()?;
     extend_mirror(&source, &mut cluster)?;
     let mut schema_count = 1;
     extend_registry(registry_ports[0], &registry_ports, schema_count)?;
     let mut load = Load::start(&cluster, TOPIC, Workload::LowRate, context.directory)?;
     for (direction, binary) in [("upgrade", layout::klamm()), ("downgrade", previous_klamm::binary())] {
         for (index, port) in registry_ports.into_iter().enumerate() {
-            let step = format!("{direction} node {}", cluster.nodes[index].id);
+            let id = cluster.nodes[index].id;
+            let other = cluster.nodes[(index + 1) % cluster.nodes.len()].id;
+            let step = format!("{direction} node {id}");
             cluster.nodes[index].klamm_binary.clone_from(&binary);
             wait_for_writes(&mut cluster)?;
-            replace(&mut cluster, &mut load, &mut state, index, Klamm, &step).context(step.clone())?;
+            expect_status(&cluster, &format!("--wait-healthy --timeout 60 --safe-to-stop {id}"), 0)
+                .context(step.clone())?;
+            let expect_unsafe =
+                |cluster: &ReplicatedCluster| expect_status(cluster, &format!("--safe-to-stop {other}"), 2);
+            replace(&mut cluster, &mut load, &mut state, index, Klamm, &step, expect_unsafe).context(step.clone())?;
             extend_mirror(&source, &mut cluster).context(step.clone())?;
             schema_count += 1;
             extend_registry(port, &registry_ports, schema_count).context(step)?;
+        }
+        // The mirror's commands need the reports of all leaders, which only a tool of the same release can read.
+        for line in ["mirror status main --wait", "mirror verify main"] {
+            tool(&binary, &cluster, line).run_checked().context(direction)?;
         }
     }
     load.finish()?.lines().for_each(|line| println!("  {line}"));
@@ -102,14 +114,25 @@ fn extend_mirror(source: &Member, cluster: &mut ReplicatedCluster) -> Result<()>
     cluster.wait_for("the mirrored record", |cluster| {
         let mut leader = cluster.leader(MIRRORED_TOPIC, 0)?.connect()?;
         Ok(topic::list_offset(&mut leader, 6, MIRRORED_TOPIC, 0, -1)? == end)
-    })?;
-    run_mirror(cluster, "status main --wait")?;
-    run_mirror(cluster, "verify main")
+    })
 }
 
-fn run_mirror(cluster: &ReplicatedCluster, line: &str) -> Result<()> {
-    let tool = klamm::tool(&cluster.bootstrap().join(","), &format!("mirror {line}"));
-    tool.run_checked().map(drop)
+/// Checks the exit code of `klamm status` in both releases, because the chart's hooks run the binary of their own pod.
+fn expect_status(cluster: &ReplicatedCluster, options: &str, expected: i32) -> Result<()> {
+    for binary in [previous_klamm::binary(), layout::klamm()] {
+        let output = tool(&binary, cluster, &format!("status --accept-downtime {options}")).run()?;
+        ensure!(
+            output.code == Some(expected),
+            "{} status {options} did not exit with {expected}: {output:?}",
+            binary.display()
+        );
+    }
+    Ok(())
+}
+
+fn tool(binary: &Path, cluster: &ReplicatedCluster, line: &str) -> Program {
+    let program = Program::new(binary, &Vec::from_iter(line.split_whitespace()));
+    program.arguments(&["--bootstrap-server", &cluster.bootstrap().join(",")])
 }
 
 /// Registers the schema that must get `id` through one node, and checks that every node serves all schemas under their IDs.

@@ -30,7 +30,7 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
     for to in [Klamm, Kafka] {
         for index in 0..count {
             let step = format!("node {} becomes {to}", cluster.nodes[index].id);
-            replace(&mut cluster, &mut load, &mut state, index, to, &step).context(step)?;
+            replace(&mut cluster, &mut load, &mut state, index, to, &step, |_| Ok(())).context(step)?;
         }
         let end = cluster.high_watermark(TOPIC, 0)?;
         let longer = read_remote(&mut cluster, end).with_context(|| format!("with {to} as the leader"))?;

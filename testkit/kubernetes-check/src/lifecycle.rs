@@ -25,10 +25,12 @@ struct Lifecycle<'a> {
 
 pub(super) fn run(plane: &ControlPlane) -> Result<()> {
     let mut life = Lifecycle::install(plane)?;
-    life.update("upgrade from the previous release", "")?;
+    life.update("upgrade from the previous release", |namespace| deploy(namespace, ""))?;
+    life.update("downgrade to the previous release", deploy_previous)?;
+    life.update("second upgrade", |namespace| deploy(namespace, ""))?;
     let plaintext_producer = life.enable_security()?;
     let changed = format!(r"{SECURED} --set config.log\.retention\.hours=24");
-    life.update("rolling update", &changed)?;
+    life.update("rolling update", |namespace| deploy(namespace, &changed))?;
     for (step, count) in [("growth", 5), ("shrink", 4)] {
         let options = format!("{changed} --set brokers.replicas={count}");
         life.step(step, count, |namespace| deploy(namespace, &options))?;
@@ -55,11 +57,8 @@ pub(super) fn run(plane: &ControlPlane) -> Result<()> {
 
 impl<'a> Lifecycle<'a> {
     fn install(plane: &'a ControlPlane) -> Result<Self> {
-        let previous = plane.programs.previous.as_ref().context("--previous is missing")?;
         let mut namespace = Namespace::create(plane, "lifecycle")?;
-        let options = format!("--set image.tag={PREVIOUS_TAG}");
-        apply_chart(&mut namespace, &previous.join("chart"), &options)?;
-        wait_for_rollout(&mut namespace)?;
+        deploy_previous(&mut namespace)?;
         let client = Client::new(&namespace, "plaintext", &bootstrap(&namespace), "")?;
         client.status()?;
         Ok(Self {
@@ -86,15 +85,15 @@ impl<'a> Lifecycle<'a> {
     }
 
     /// Runs an upgrade that replaces all three pods.
-    fn update(&mut self, name: &str, options: &str) -> Result<()> {
-        let pause = self.step(name, 3, |namespace| deploy(namespace, options))?;
+    fn update(&mut self, name: &str, action: impl FnOnce(&mut Namespace<'_>) -> Result<()>) -> Result<()> {
+        let pause = self.step(name, 3, action)?;
         let events = &self.namespace.pods.events;
         let replaced = events.iter().filter(|event| event.starts_with("deleted klamm-broker"));
         ensure!(replaced.count() == 3, "{name} did not replace all pods: {events:?}");
         if pause >= PAUSE_MAX {
             self.violations.push(format!("{name} paused writes for {pause:?}"));
         }
-        Ok(())
+        self.namespace.expect_no_failed_hook()
     }
 
     /// Runs `action` and waits for `brokers` ready pods. Returns the longest pause of the writes.
@@ -159,6 +158,14 @@ impl<'a> Lifecycle<'a> {
             }
         }
     }
+}
+
+/// Deploys the chart and the image of the previous release.
+fn deploy_previous(namespace: &mut Namespace<'_>) -> Result<()> {
+    let previous = namespace.plane.programs.previous.as_ref();
+    let chart = previous.context("--previous is missing")?.join("chart");
+    apply_chart(namespace, &chart, &format!("--set image.tag={PREVIOUS_TAG}"))?;
+    wait_for_rollout(namespace)
 }
 
 /// Returns whether a text reports a demotion or advises repairing the network, which has no fault in this scenario.
