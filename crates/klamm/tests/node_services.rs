@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use klamm_builders::{batches, requests};
+use klamm_channels::{BrokerQuery, BrokerQueryResponse};
 use klamm_client::{Connection, ConnectionConfig};
 use klamm_io::time;
 use klamm_protocol::Request;
@@ -223,6 +224,52 @@ fn a_client_id_grants_nothing_without_an_acl_for_cluster_action() {
         let code = call(node.internal, REGISTRY, 9, &produce).responses[0].partition_responses[0].error_code;
         assert_eq!(ErrorCode(code), ErrorCode::TOPIC_AUTHORIZATION_FAILED);
     }
+}
+
+#[test]
+fn each_broker_query_needs_its_own_permission() {
+    let node = SecuredNode::start(&format!(
+        "klamm.console.listeners=:{}\nklamm.console.users=admin\nklamm.client.telemetry.enable=true",
+        reserve_port_pair()
+    ));
+    let send = |query: BrokerQuery| {
+        BrokerQueryResponse::from_response(call(node.internal + 1, "application", 4, &query.to_request()))
+    };
+    let allow = |operation| {
+        node.add_acl(&format!(
+            "--allow-principal User:ANONYMOUS --operation {operation} --cluster"
+        ))
+    };
+    let console_reports = || {
+        [
+            send(BrokerQuery::Activity).unwrap().activity.is_some(),
+            send(BrokerQuery::Clients).unwrap().clients.is_some(),
+            send(BrokerQuery::Telemetry(Default::default()))
+                .unwrap()
+                .telemetry
+                .is_some(),
+        ]
+    };
+    let probe_source = || {
+        let query = serde_json::from_value(json!({"source_probe": {"file": "missing"}})).unwrap();
+        send(query).unwrap().source_cluster_id.unwrap().unwrap_err()
+    };
+    let denial = send(BrokerQuery::Health).unwrap_err();
+    assert_eq!(denial.code(), Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
+
+    allow("Describe");
+    let health = send(BrokerQuery::Health).unwrap();
+    assert!(health.health.is_some() && health.log_dirs.is_empty(), "{health:?}");
+    let storage = send(BrokerQuery::Storage).unwrap();
+    assert!(storage.storage.is_some() && storage.log_dirs.len() == 1, "{storage:?}");
+    assert_eq!(console_reports(), [false; 3]);
+
+    allow("ClusterAction");
+    assert_eq!(console_reports(), [true; 3]);
+    probe_source().assert_contains("needs the AlterConfigs permission");
+
+    allow("AlterConfigs");
+    probe_source().assert_lacks("permission");
 }
 
 fn create_topic(port: u16, client_id: &'static str, name: &str) -> ErrorCode {

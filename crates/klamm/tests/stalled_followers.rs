@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use klamm_client::{HealthReport, Target};
+use klamm_channels::BrokerQuery;
 use klamm_io::{Disk, sim, time};
 
 use crate::tiered_storage::simulated_cluster::{Cluster, sleep_seconds};
@@ -74,11 +74,8 @@ fn leadership_returns_only_after_a_follower_reaches_the_broker() {
             let metadata = cluster.client.metadata(Some(names.as_slice())).await.unwrap();
             let partition = &metadata.topics[0].partitions[0];
             assert_eq!((partition.leader_id, partition.isr_nodes.len()), (leader, 3));
-            let response = cluster
-                .client
-                .send_once(Target::Node(1), &HealthReport::request())
-                .await;
-            let health = HealthReport::of(&response.unwrap()).unwrap();
+            let response = BrokerQuery::Health.send(&cluster.client, 1).await;
+            let health = response.unwrap().health.unwrap();
             assert_eq!(health.impairment.is_some(), is_impaired, "{health:?}");
             assert_eq!(cluster.metric(1, "klamm_broker_unreachable"), i64::from(is_impaired));
             simulation.net.heal();

@@ -5,26 +5,22 @@
 #![no_main]
 
 use bytes::Bytes;
-use klamm_client::{
-    HealthReport, LoadQuery, LoadReport, MissingSegment, ReachabilityProbe, StorageReport, VoterProbe,
-    read_software_version,
-};
+use klamm_channels::{BrokerQuery, BrokerQueryResponse};
+use klamm_client::{ReachabilityProbe, read_software_version};
 use klamm_metadata::{LogQuery, LogReport};
-use klamm_mirror::{BrokerReport, SourceProbe};
 use klamm_protocol::messages::{
     ApiVersionsRequest, ApiVersionsResponse, DescribeLogDirsRequest, DescribeLogDirsResponse,
 };
-use klamm_server::{Activity, ClientList, GroupTelemetry};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|data: &[u8]| {
     let data = Bytes::copy_from_slice(data);
     let fields = Vec::from_iter(TAGS.map(|tag| (tag, data.clone())));
-    read_request(&DescribeLogDirsRequest {
+    let _ = BrokerQuery::from_request(&DescribeLogDirsRequest {
         unknown_tagged_fields: fields.clone(),
         ..Default::default()
     });
-    read_response(&DescribeLogDirsResponse {
+    read_response(DescribeLogDirsResponse {
         unknown_tagged_fields: fields.clone(),
         ..Default::default()
     });
@@ -54,28 +50,14 @@ fuzz_target!(|data: &[u8]| {
     }
 });
 
-fn read_request(request: &DescribeLogDirsRequest) {
-    let _ = LoadQuery::of(request);
-    let _ = ReachabilityProbe::requested_broker(request);
-    let _ = SourceProbe::requested(request);
-    let _ = VoterProbe::requested_voter(request);
-}
-
-fn read_response(response: &DescribeLogDirsResponse) {
-    let _ = Activity::from_response(response);
-    let _ = BrokerReport::of(response);
-    let _ = ClientList::from_response(response);
-    let _ = GroupTelemetry::from_response(response);
-    let _ = HealthReport::of(response).map(|report| report.problems());
-    let _ = LoadReport::of(response);
-    let _ = Vec::from_iter(MissingSegment::all_of(response).iter().map(ToString::to_string));
-    let _ = (
-        ReachabilityProbe::read_result(response),
-        VoterProbe::read_result(response),
-    );
-    let _ = SourceProbe::of(response);
-    let _ = (StorageReport::of(response), StorageReport::problems_of(response));
+fn read_response(response: DescribeLogDirsResponse) {
+    let Ok(response) = BrokerQueryResponse::from_response(response) else {
+        return;
+    };
+    let _ = response.health.map(|report| report.problems());
+    let missing = response.storage.iter().flat_map(|report| &report.missing_segments);
+    let _ = Vec::from_iter(missing.map(ToString::to_string));
 }
 
 /// Includes every private tag.
-const TAGS: std::ops::Range<u32> = 0x4b4c..0x4b80;
+const TAGS: std::ops::Range<u32> = 0x4b4c..0x4b90;

@@ -1,12 +1,18 @@
 //! The connections of a node's services to the brokers.
 //!
 //! [`BrokerChannels`] reaches the brokers in the node's metadata. The balancer and mirrors also run in tools, so they use
-//! [`Cluster`], which works over these channels or over a client.
+//! [`Cluster`], which works over these channels or over a client. A [`BrokerQuery`] reads the state that Kafka's protocol
+//! cannot describe.
 
 mod broker_channels;
+mod broker_query;
 mod cluster;
 mod stored_names;
 
 pub use broker_channels::{BrokerChannels, UNREAD_QUERY_TIMEOUT};
+pub use broker_query::{
+    Activity, BrokerQuery, BrokerQueryResponse, ClientList, ClientReport, ClientSummary, GroupTelemetry, HealthReport,
+    LoadReport, Rates, RecentChange, ReportedValue, StorageReport, StrayData, TelemetryQuery, Tiering,
+};
 pub use cluster::{Cluster, check_action, no_error};
 pub use stored_names::{NameChange, retriable_config_error};

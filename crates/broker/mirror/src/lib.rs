@@ -21,7 +21,6 @@ mod missed_markers;
 mod record;
 mod report;
 pub mod schema_ids;
-mod source_probe;
 #[cfg(test)]
 mod state_tests;
 pub mod status;
@@ -37,6 +36,5 @@ pub use record::{
     CutoverPoint, Failure, FailureKind, Gap, HISTORY_TOPIC, PartitionKey, Progress, Record, RecordKey, SyncedKind,
 };
 pub use report::{BrokerReport, PartitionReport, PartitionState, SyncProblem, SyncReport, TopicReport};
-pub use source_probe::SourceProbe;
 pub use stored_state::{Mirror, StateChange, StoredState, TopicLookup};
 pub use topic_entry::{Cutover, TopicEntry, TopicState};

@@ -1,17 +1,13 @@
 //! Reports the live state of the mirror partitions that a broker leads, for which Kafka's protocol has no fields.
 //!
-//! A tool requests the report with an empty tagged field of DescribeLogDirs (KIP-482), which Apache Kafka ignores. The
-//! response's field is JSON. A partition that its current leader does not report is unknown, never healthy. Times are
-//! milliseconds since the Unix epoch on the broker's clock.
+//! A partition that its current leader does not report is unknown, never healthy. Times are milliseconds since the Unix epoch
+//! on the broker's clock.
 
-use bytes::Bytes;
-use klamm_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
-use klamm_protocol::private_tags::MIRROR_REPORT_TAG;
 use klamm_types::Uuid;
 use serde::{Deserialize, Serialize};
 
 use crate::definition::MirrorId;
-use crate::record::{Failure, Gap, Progress, to_json};
+use crate::record::{Failure, Gap, Progress};
 use crate::topic_entry::{TopicEntry, TopicState};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,7 +39,6 @@ pub struct PartitionReport {
     pub log_start_offset: i64,
     pub high_watermark: i64,
     pub log_end_offset: i64,
-    #[serde(default)]
     pub size_bytes: u64,
     /// The source's last known end, or `None` if it is unknown.
     pub progress: Option<Progress>,
@@ -55,13 +50,11 @@ pub struct PartitionReport {
     pub problem: Option<String>,
     /// The gaps after the log start offset that are not acknowledged.
     pub gaps: Vec<Gap>,
-    #[serde(default)]
     pub acknowledged_gaps: Vec<Gap>,
     /// Whether the source may have compacted offsets before they were copied.
     pub has_holes: bool,
-    /// Whether the topic is compacted now, or `None` from an older broker.
-    #[serde(default)]
-    pub is_compacted: Option<bool>,
+    /// Whether the topic is compacted now.
+    pub is_compacted: bool,
     /// Whether one of these holes may have been the marker of a copied transaction.
     pub may_lack_marker: bool,
     /// Whether one of the open transactions has ended on the source, although no marker was left to copy.
@@ -101,38 +94,6 @@ pub struct SyncProblem {
     /// The group that the message names, if any, with the same restriction.
     pub group: Option<String>,
     pub message: String,
-}
-
-impl BrokerReport {
-    pub fn request() -> DescribeLogDirsRequest {
-        DescribeLogDirsRequest {
-            topics: Some(Vec::new()),
-            unknown_tagged_fields: vec![(MIRROR_REPORT_TAG, Bytes::new())],
-        }
-    }
-
-    pub fn is_requested(request: &DescribeLogDirsRequest) -> bool {
-        request
-            .unknown_tagged_fields
-            .iter()
-            .any(|(tag, _)| *tag == MIRROR_REPORT_TAG)
-    }
-
-    /// Returns the report in a response, or `None` if the broker sent none or an invalid one.
-    pub fn of(response: &DescribeLogDirsResponse) -> Option<Self> {
-        let (_, field) = response
-            .unknown_tagged_fields
-            .iter()
-            .find(|(tag, _)| *tag == MIRROR_REPORT_TAG)?;
-        serde_json::from_slice(field).ok()
-    }
-
-    pub fn to_response(&self) -> DescribeLogDirsResponse {
-        DescribeLogDirsResponse {
-            unknown_tagged_fields: vec![(MIRROR_REPORT_TAG, to_json(self))],
-            ..Default::default()
-        }
-    }
 }
 
 impl TopicReport {

@@ -310,7 +310,7 @@ fn an_unreadable_value_is_an_error_of_its_partition() {
 }
 
 #[test]
-fn reports_and_probes_round_trip_and_missing_information_is_unknown() {
+fn reports_round_trip_and_missing_information_is_unknown() {
     let partition = PartitionReport::default();
     assert_eq!(
         (partition.state, partition.lag_records()),
@@ -322,12 +322,6 @@ fn reports_and_probes_round_trip_and_missing_information_is_unknown() {
     };
     assert!(report.topics[0].is_current(&topic().with_max_message_bytes(None)));
     assert!(!report.topics[0].is_current(&topic().with_state(TopicState::Mirroring).unwrap()));
-    assert_eq!(BrokerReport::of(&report.to_response()), Some(report));
-    assert_eq!(BrokerReport::of(&Default::default()), None);
-    assert!(BrokerReport::is_requested(&BrokerReport::request()));
-    let source = mirror(1).definition.source;
-    assert_eq!(SourceProbe::requested(&SourceProbe::request(&source)), Some(source));
-    for outcome in [Ok("c".to_owned()), Err("denied".to_owned())] {
-        assert_eq!(SourceProbe::of(&SourceProbe::to_response(&outcome)), Some(outcome));
-    }
+    let json = serde_json::to_vec(&report).unwrap();
+    assert_eq!(serde_json::from_slice::<BrokerReport>(&json).unwrap(), report);
 }

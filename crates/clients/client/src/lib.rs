@@ -27,10 +27,8 @@ mod fetch;
 mod framing;
 mod group_consumer;
 mod group_positions;
-mod health_report;
 mod in_flight;
 mod leader_cache;
-mod load_report;
 mod missing_segment;
 mod offset_commit;
 mod offsets;
@@ -51,7 +49,6 @@ mod security;
 mod sender;
 mod share_consumer;
 mod software_version;
-mod storage_report;
 mod transaction;
 mod unread;
 mod view;
@@ -78,11 +75,9 @@ pub use group_consumer::{Assignor, GroupConfig, GroupConsumer, GroupProtocol, Re
 pub use group_positions::{
     GroupPosition, decode_assignment, fetch_group_positions, fetch_positions, list_coordinator_groups,
 };
-pub use health_report::HealthReport;
 pub use klamm_sasl::ClientSasl;
 pub use klamm_tls::ClientTls;
 pub use leader_cache::{LeaderCache, PartitionLeader, TopicLeaders};
-pub use load_report::{LoadQuery, LoadReport};
 pub use missing_segment::MissingSegment;
 pub use offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, ListedOffset, ListedOffsets};
 pub use outage::OutageCallback;
@@ -100,7 +95,6 @@ pub use share_consumer::{
     ShareConsumer,
 };
 pub use software_version::{read_software_version, software_version_field, software_version_request};
-pub use storage_report::{StorageReport, StrayData};
 pub use unread::{BrokerSender, ReadPosition, UnreadByPosition, UnreadRecords, find_unread, list_at_leader};
 pub use view::{ClusterView, CurrentBroker, LeaderCheck, UnknownView};
 pub use voter_probe::VoterProbe;

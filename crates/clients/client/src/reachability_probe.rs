@@ -1,18 +1,16 @@
 //! Lets a broker find out whether another broker can connect to it.
 //!
-//! The broker sends its ID (4 bytes, big-endian) in a tagged field of DescribeLogDirs (KIP-482), which Apache Kafka ignores.
-//! The recipient connects to that broker's registered address, sends ApiVersions, and responds with one byte: 1 if that
-//! succeeded. Both requests are padded, so the probe fails if large packets are lost in either direction.
+//! The broker sends a query with its ID. The recipient connects to that broker's registered address, and sends ApiVersions.
+//! Both requests are padded, so the probe fails if large packets are lost in either direction.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use klamm_io::{Io, time};
-use klamm_protocol::messages::{ApiVersionsRequest, DescribeLogDirsRequest, DescribeLogDirsResponse};
-use klamm_protocol::private_tags::{PADDING_TAG, REACHABILITY_PROBE_TAG};
-use klamm_types::NodeId;
+use klamm_protocol::messages::ApiVersionsRequest;
+use klamm_protocol::private_tags::PADDING_TAG;
 
-use crate::{Connection, ConnectionConfig, Endpoint, requests, software_version_request};
+use crate::{Connection, ConnectionConfig, Endpoint, software_version_request};
 
 /// A connection attempt on behalf of the broker at `endpoint`.
 pub struct ReachabilityProbe {
@@ -22,38 +20,13 @@ pub struct ReachabilityProbe {
 
 impl ReachabilityProbe {
     pub const TIMEOUT: Duration = Duration::from_secs(3);
+    /// The size of the padding, which exceeds a jumbo frame.
+    pub const PADDING_BYTES: usize = 10_000;
 
-    pub fn request(broker: NodeId) -> DescribeLogDirsRequest {
-        let mut field = broker.0.to_be_bytes().to_vec();
-        field.resize(PADDED_BYTES, 0);
-        requests::tagged_query(REACHABILITY_PROBE_TAG, Bytes::from(field))
-    }
-
-    /// Returns the broker to probe, or `None` for any other request.
-    pub fn requested_broker(request: &DescribeLogDirsRequest) -> Option<NodeId> {
-        let (_, field) = request
-            .unknown_tagged_fields
-            .iter()
-            .find(|(tag, _)| *tag == REACHABILITY_PROBE_TAG)?;
-        Some(NodeId(i32::from_be_bytes(*field.first_chunk::<4>()?)))
-    }
-
-    /// Returns whether the probe succeeded, or `None` if the recipient ran none.
-    pub fn read_result(response: &DescribeLogDirsResponse) -> Option<bool> {
-        let (_, field) = response
-            .unknown_tagged_fields
-            .iter()
-            .find(|(tag, _)| *tag == REACHABILITY_PROBE_TAG)?;
-        field.first().map(|result| *result == 1)
-    }
-
-    pub async fn run(self, io: &Io) -> DescribeLogDirsResponse {
+    /// Returns whether the broker is reachable.
+    pub async fn run(self, io: &Io) -> bool {
         let result = time::timeout(Self::TIMEOUT, Box::pin(self.is_reachable(io))).await;
-        let field = vec![u8::from(result.unwrap_or(false))];
-        DescribeLogDirsResponse {
-            unknown_tagged_fields: vec![(REACHABILITY_PROBE_TAG, Bytes::from(field))],
-            ..Default::default()
-        }
+        result.unwrap_or(false)
     }
 
     async fn is_reachable(&self, io: &Io) -> bool {
@@ -69,7 +42,7 @@ impl ReachabilityProbe {
         let mut request = software_version_request();
         request
             .unknown_tagged_fields
-            .push((PADDING_TAG, Bytes::from(vec![0_u8; PADDED_BYTES])));
+            .push((PADDING_TAG, Bytes::from(vec![0_u8; Self::PADDING_BYTES])));
         request
     }
 
@@ -77,10 +50,7 @@ impl ReachabilityProbe {
     pub fn response_padding(request: &ApiVersionsRequest) -> Option<(u32, Bytes)> {
         let mut fields = request.unknown_tagged_fields.iter();
         fields
-            .find(|(tag, field)| *tag == PADDING_TAG && field.len() <= PADDED_BYTES)
+            .find(|(tag, field)| *tag == PADDING_TAG && field.len() <= Self::PADDING_BYTES)
             .cloned()
     }
 }
-
-/// The size exceeds a jumbo frame.
-const PADDED_BYTES: usize = 10_000;

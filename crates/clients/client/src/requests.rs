@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
 use klamm_protocol::messages::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
 use klamm_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
-use klamm_protocol::messages::describe_log_dirs_request::{DescribableLogDirTopic, DescribeLogDirsRequest};
+use klamm_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use klamm_protocol::messages::elect_leaders_request::TopicPartitions;
 use klamm_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
@@ -178,14 +178,6 @@ pub fn alter_log_dirs(targets: &BTreeMap<&str, Vec<&TopicPartition>>) -> AlterRe
     AlterReplicaLogDirsRequest {
         dirs: targets.iter().map(directory).collect(),
         ..Default::default()
-    }
-}
-
-/// Builds a DescribeLogDirs request that names no partitions and only carries one of Klamm's tagged fields.
-pub fn tagged_query(tag: u32, value: bytes::Bytes) -> DescribeLogDirsRequest {
-    DescribeLogDirsRequest {
-        topics: Some(Vec::new()),
-        unknown_tagged_fields: vec![(tag, value)],
     }
 }
 

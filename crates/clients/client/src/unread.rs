@@ -63,6 +63,18 @@ impl UnreadRecords {
 /// The result or error for each partition and offset.
 pub type UnreadByPosition = BTreeMap<(TopicPartition, i64), Result<UnreadRecords, ErrorCode>>;
 
+/// Sends every request to the connection's own peer.
+impl BrokerSender for crate::Connection {
+    async fn send_request<R: Request + Sync>(
+        &self,
+        _broker: i32,
+        request: &R,
+        version_max: i16,
+    ) -> Result<R::Response, ClientError> {
+        self.send_with_max_version(request, version_max).await
+    }
+}
+
 impl BrokerSender for Client {
     async fn send_request<R: Request + Sync>(
         &self,

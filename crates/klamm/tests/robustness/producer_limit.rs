@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 
 use klamm_builders::{batches, requests};
-use klamm_client::StorageReport;
+use klamm_channels::{BrokerQuery, BrokerQueryResponse};
 use klamm_protocol::messages::InitProducerIdRequest;
 use klamm_records::BatchBuilder;
 use klamm_testkit::wait_until;
@@ -46,7 +46,9 @@ fn now_ms() -> i64 {
 }
 
 fn notes(node: &Node) -> String {
-    StorageReport::notes_of(&node.client().call(&StorageReport::request(), 4)).concat()
+    let response = node.client().call(&BrokerQuery::Storage.to_request(), 4);
+    let report = BrokerQueryResponse::from_response(response).unwrap().storage;
+    report.unwrap().notes.concat()
 }
 
 #[test]

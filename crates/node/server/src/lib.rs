@@ -37,12 +37,10 @@ pub(crate) mod request;
 pub(crate) mod session;
 pub(crate) mod telemetry;
 
-pub use audit::{
-    AUDIT_CLIENT, Audit, AuditFileError, AuditTopicChannels, AuditedConsoleChange, AuditedRegistryChange, RecentChange,
-};
+pub use audit::{AUDIT_CLIENT, Audit, AuditFileError, AuditTopicChannels, AuditedConsoleChange, AuditedRegistryChange};
 pub use authentication::{PasswordVerifier, StoredPassword};
 pub use authorization::{Authorization, ConsoleUserAccess, Operation, Resource, SubjectAccess, topic_of_subject};
-pub use broker::{Activity, Broker, BrokerParts, CONSOLE_CLIENT, LAG_CLIENT, Rates, TRAFFIC_PERIOD, Tiering};
+pub use broker::{Broker, BrokerParts, CONSOLE_CLIENT, LAG_CLIENT, TRAFFIC_PERIOD};
 pub use config::{DynamicConfigs, LogLevels, NodeSecurity, ROOT_LOGGER, SecurityError};
 pub use console_client::ConsoleClient;
 pub use controller::{ControllerNode, ControllerParts};
@@ -50,5 +48,3 @@ pub use dispatch::Apis;
 pub use internal_topics::{AUDIT_TOPIC, INTERNAL_TOPICS};
 pub use network::{BindError, BoundListener, OpenListener, SocketServer};
 pub use quota::ConnectionQuotas;
-pub use request::{ClientList, ClientSummary};
-pub use telemetry::{ClientReport, GroupTelemetry, ReportedValue, TelemetryQuery};

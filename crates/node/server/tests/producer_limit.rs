@@ -4,7 +4,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use klamm_builders::{batches, requests};
-use klamm_client::{Connection, StorageReport};
+use klamm_channels::{BrokerQuery, BrokerQueryResponse};
+use klamm_client::Connection;
 use klamm_io::{MemoryUsage, time};
 use klamm_protocol::messages::InitProducerIdRequest;
 use klamm_records::BatchBuilder;
@@ -119,7 +120,14 @@ fn while_memory_is_short_only_the_client_with_many_producers_is_rejected_and_nam
         let MemoryUsage::Simulated(used) = node.io().memory_usage else {
             unreachable!()
         };
-        let notes = async || StorageReport::notes_of(&node.send(&StorageReport::request()).await);
+        let notes = async || {
+            let response = node.send(&BrokerQuery::Storage.to_request()).await;
+            BrokerQueryResponse::from_response(response)
+                .unwrap()
+                .storage
+                .unwrap()
+                .notes
+        };
         assert_eq!(notes().await, [""; 0]);
         used.store(MEMORY_LIMIT * 8 / 10, Ordering::Relaxed);
         assert_eq!(init_producer_id(&node).await, Err(ErrorCode::POLICY_VIOLATION));

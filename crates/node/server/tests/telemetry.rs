@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use klamm_channels::{GroupTelemetry, TelemetryQuery};
 use klamm_client::Connection;
 use klamm_io::time;
 use klamm_protocol::ApiKey;
 use klamm_protocol::messages::*;
-use klamm_server::{GroupTelemetry, TelemetryQuery};
 use klamm_types::{ErrorCode, Uuid};
 use prost::encoding::{WireType, encode_key, encode_varint};
 

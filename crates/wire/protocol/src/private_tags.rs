@@ -1,7 +1,8 @@
 //! A table of the tagged fields (KIP-482) that Klamm adds to Kafka's messages. Apache Kafka ignores them.
 //!
 //! The tags are far above Apache Kafka's, which start at 0, and above its vendors', which start at 10,000. Nodes of different
-//! releases exchange them, so a tag never changes and is never reused for another field of the same API.
+//! releases exchange them, so a tag never changes and is never reused for another field of the same API. Removed tags were below
+//! 0x4b80, so a new tag must be above it.
 
 /// Declares the tags of each API in increasing order, which the compiler checks, so that no API has a tag twice.
 macro_rules! private_tags {
@@ -36,27 +37,14 @@ private_tags! {
         WITHDRAWAL_TAG = 0x4b71;
     }
     DescribeLogDirs {
-        BROKER_ACTIVITY_TAG = 0x4b4c;
-        CONNECTED_CLIENTS_TAG = 0x4b4d;
-        TELEMETRY_REPORT_TAG = 0x4b4e;
-        LOAD_REPORT_TAG = 0x4b50;
-        STORAGE_REPORT_TAG = 0x4b51;
-        HEALTH_REPORT_TAG = 0x4b52;
-        REACHABILITY_PROBE_TAG = 0x4b53;
-        MIRROR_REPORT_TAG = 0x4b57;
-        SOURCE_PROBE_TAG = 0x4b58;
-        VOTER_PROBE_TAG = 0x4b5a;
-        STORAGE_NOTES_TAG = 0x4b63;
-        STORAGE_PROBLEMS_TAG = 0x4b64;
-        MISSING_SEGMENTS_TAG = 0x4b67;
+        /// The request has a query for state that Kafka's protocol cannot describe, and the response has the result, both as JSON.
+        BROKER_QUERY_TAG = 0x4b80;
     }
     DescribeQuorum {
         /// A field of the response's partition, while elections wait for logs: the milliseconds until the last wait ends, as an INT64.
         ELECTION_WAIT_TAG = 0x4b66;
     }
     Fetch {
-        /// Reserved: release 0.4.0 sends the leader epoch of the last unclean election to followers in this field.
-        UNCLEAN_EPOCH_TAG = 0x4b65;
         /// An empty field of the quorum leader's response: the broker in its process consents to early failover.
         COMBINED_CONSENT_TAG = 0x4b70;
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use klamm_server::ClientList;
+use klamm_channels::{BrokerQuery, ClientList};
 use klamm_types::{NodeId, TopicPartition};
 
 use super::Cluster;
@@ -39,7 +39,5 @@ pub(crate) async fn replica_storage(
 
 /// Returns the broker's clients, or `None` if the broker does not report them.
 pub(crate) async fn clients(cluster: &Cluster, broker: NodeId) -> Result<Option<ClientList>, Failure> {
-    let response = cluster.brokers.send(broker, &ClientList::request()).await?;
-    Failure::check(response.error_code, None)?;
-    Ok(ClientList::from_response(&response))
+    Ok(BrokerQuery::Clients.send(&cluster.brokers, broker.0).await?.clients)
 }

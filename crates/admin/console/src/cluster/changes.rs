@@ -10,11 +10,11 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use klamm_authorizer::{Acl, PatternType};
+use klamm_channels::RecentChange;
 use klamm_config::{Scope, loggable_value};
 use klamm_io::{Io, TaskKind};
 use klamm_metadata::{BrokerRegistration, ConfigResource, MetadataDelta, ResourceType, TopicImage};
 use klamm_quorum::MetadataUpdate;
-use klamm_server::RecentChange;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 

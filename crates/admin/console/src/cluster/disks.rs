@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
-use klamm_client::HealthReport;
+use klamm_channels::BrokerQuery;
 use klamm_metadata::TopicImage;
 use klamm_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
 use klamm_types::{NodeId, TopicPartition};
@@ -101,8 +101,8 @@ async fn describe_broker(
     sizes: &Mutex<Sizes>,
     impairments: &Mutex<Impairments>,
 ) -> Result<Vec<Directory>, Failure> {
-    let response = cluster.brokers.send(broker, &HealthReport::request()).await?;
-    let problems = HealthReport::of(&response).unwrap_or_default().problems();
+    let response = BrokerQuery::Health.send(&cluster.brokers, broker.0).await?;
+    let problems = response.health.unwrap_or_default().problems();
     if !problems.is_empty() {
         impairments.lock().insert(broker, problems);
     }

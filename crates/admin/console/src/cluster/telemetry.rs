@@ -1,7 +1,7 @@
 //! The telemetry (KIP-714) that a group's clients have pushed, combined from all brokers.
 
 use futures_util::future::join_all;
-use klamm_server::{ClientReport, GroupTelemetry, TelemetryQuery};
+use klamm_channels::{BrokerQuery, ClientReport, GroupTelemetry, TelemetryQuery};
 use klamm_types::NodeId;
 
 use super::Cluster;
@@ -15,16 +15,12 @@ pub(crate) struct ClusterTelemetry {
     /// Whether any broker collects telemetry.
     pub(crate) is_enabled: bool,
     pub(crate) is_truncated: bool,
-    pub(crate) unresponsive_brokers: Vec<NodeId>,
+    pub(crate) unreported_brokers: Vec<NodeId>,
 }
 
 pub(crate) async fn query(cluster: &Cluster, query: &TelemetryQuery) -> ClusterTelemetry {
-    let request = query.to_request();
-    let ask = async |broker| {
-        let response = cluster.brokers.send(broker, &request).await?;
-        Failure::check(response.error_code, None)?;
-        Ok(GroupTelemetry::from_response(&response))
-    };
+    let query = BrokerQuery::Telemetry(query.clone());
+    let ask = async |broker: NodeId| Ok(query.send(&cluster.brokers, broker.0).await?.telemetry);
     let brokers = cluster.live_brokers();
     let responses = join_all(brokers.iter().copied().map(ask)).await;
     combine(brokers.into_iter().zip(responses))
@@ -32,6 +28,7 @@ pub(crate) async fn query(cluster: &Cluster, query: &TelemetryQuery) -> ClusterT
 
 fn combine(responses: impl Iterator<Item = (NodeId, Result<Option<GroupTelemetry>, Failure>)>) -> ClusterTelemetry {
     let mut combined = ClusterTelemetry::default();
+    let mut without_telemetry = Vec::new();
     for (broker, response) in responses {
         match response {
             Ok(Some(telemetry)) => {
@@ -39,9 +36,13 @@ fn combine(responses: impl Iterator<Item = (NodeId, Result<Option<GroupTelemetry
                 combined.is_truncated |= telemetry.is_truncated;
                 combined.clients.extend(telemetry.clients);
             }
-            Ok(None) => {}
-            Err(_) => combined.unresponsive_brokers.push(broker),
+            Ok(None) => without_telemetry.push(broker),
+            Err(_) => combined.unreported_brokers.push(broker),
         }
+    }
+    if combined.is_enabled {
+        combined.unreported_brokers.append(&mut without_telemetry);
+        combined.unreported_brokers.sort_unstable();
     }
     // A client that has moved to another broker still has older values on the previous one.
     let clients = &mut combined.clients;
@@ -72,6 +73,6 @@ mod tests {
         ];
         let combined = combine((1..).map(NodeId).zip(responses));
         assert_eq!(combined.clients, response(20).clients);
-        assert_eq!(combined.unresponsive_brokers, [NodeId(4)]);
+        assert_eq!(combined.unreported_brokers, [NodeId(3), NodeId(4)]);
     }
 }

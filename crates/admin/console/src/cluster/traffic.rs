@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
-use klamm_server::{Activity, Rates, RecentChange, Tiering};
+use klamm_channels::{Activity, BrokerQuery, Rates, RecentChange, Tiering};
 use klamm_types::NodeId;
 
 use super::Cluster;
@@ -57,13 +57,9 @@ impl Traffic {
 }
 
 pub(super) async fn query(cluster: Cluster) -> Traffic {
-    let request = Activity::request();
-    let query_broker = async |broker| {
-        let response = cluster.brokers.send(broker, &request).await;
-        (
-            broker,
-            response.ok().and_then(|response| Activity::from_response(&response)),
-        )
+    let query_broker = async |broker: NodeId| {
+        let response = BrokerQuery::Activity.send(&cluster.brokers, broker.0).await;
+        (broker, response.ok().and_then(|response| response.activity))
     };
     Traffic::sum(join_all(cluster.live_brokers().into_iter().map(query_broker)).await)
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::extract::{Path, Query};
+use klamm_channels::{ClientList, ClientSummary};
 use klamm_metadata::{BrokerRegistration, MetadataImage, PartitionRegistration};
-use klamm_server::{ClientList, ClientSummary};
 use klamm_types::{NodeId, TopicPartition};
 use maud::{Html, html};
 use serde::Deserialize;

@@ -1,7 +1,7 @@
 //! `/changes` follows the latest metadata changes from memory, and `/changes/history` searches the retained metadata log.
 
 use axum::extract::Query;
-use klamm_server::RecentChange;
+use klamm_channels::RecentChange;
 use klamm_types::Timestamp;
 use maud::{Html, html};
 

@@ -1,7 +1,7 @@
 //! `/group/metrics?id=ID`: the latest values that a group's clients have pushed through client telemetry (KIP-714).
 
 use axum::extract::Query;
-use klamm_server::{ClientReport, GroupTelemetry, ReportedValue, TelemetryQuery};
+use klamm_channels::{ClientReport, GroupTelemetry, ReportedValue, TelemetryQuery};
 use maud::{Html, html};
 use serde::Deserialize;
 
@@ -41,8 +41,8 @@ pub(crate) async fn page(Visit(console, visitor): Visit, Query(params): Query<Pa
             button { "Search" }
         }
         div #metrics data-live {
-            @if !telemetry.unresponsive_brokers.is_empty() {
-                p.notice { "Values are missing from brokers that did not respond: " (list(&telemetry.unresponsive_brokers)) "." }
+            @if !telemetry.unreported_brokers.is_empty() {
+                p.notice { "Values are missing from brokers that sent no report: " (list(&telemetry.unreported_brokers)) "." }
             }
             @if telemetry.is_truncated {
                 p.notice { "Each broker returns at most " (count(GroupTelemetry::VALUES_MAX)) " values. Search to see the others." }

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use axum::Extension;
 use axum::extract::State;
+use klamm_channels::Rates;
 use klamm_metadata::{BrokerRegistration, MetadataImage};
-use klamm_server::{Rates, TRAFFIC_PERIOD};
+use klamm_server::TRAFFIC_PERIOD;
 use klamm_types::NodeId;
 use maud::{Html, html};
 

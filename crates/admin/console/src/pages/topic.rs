@@ -1,10 +1,10 @@
 //! `/topics/NAME`: a topic's statistics, consumer groups and partitions, and the header shared by all its pages.
 
 use axum::extract::{Path, Query};
+use klamm_channels::Tiering;
 use klamm_config::keys;
 use klamm_metadata::TopicImage;
 use klamm_registry_client::RecordPart;
-use klamm_server::Tiering;
 use klamm_types::PartitionId;
 use maud::{Html, html};
 use serde::Deserialize;

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use klamm_client::{Admin, StorageReport, Target, resource_type};
+use klamm_channels::BrokerQuery;
+use klamm_client::{Admin, resource_type};
 use klamm_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
 
 use crate::failure::{Failure, Outcome};
@@ -31,11 +32,11 @@ pub(super) async fn explain(
     terminal: &mut Terminal<'_>,
 ) -> Outcome {
     for (broker, dirs) in described {
-        let response = admin
-            .client
-            .send_once(Target::Node(*broker), &StorageReport::request())
-            .await?;
-        let report = StorageReport::of(&response).unwrap_or_default();
+        let report = BrokerQuery::Storage
+            .send(&admin.client, *broker)
+            .await?
+            .storage
+            .unwrap_or_default();
         for dir in dirs {
             if dir.error_code != 0 {
                 terminal.line(format!(

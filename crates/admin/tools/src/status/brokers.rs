@@ -6,9 +6,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use klamm_channels::BrokerQuery;
 use klamm_client::{
-    Admin, ClientError, Connection, Endpoint, HealthReport, MissingSegment, ReachabilityProbe, StorageReport,
-    read_software_version, software_version_request,
+    Admin, ClientError, Connection, Endpoint, MissingSegment, ReachabilityProbe, read_software_version,
+    software_version_request,
 };
 use klamm_io::time;
 use klamm_metadata::{METADATA_VERSION, MetadataVersion};
@@ -49,9 +50,9 @@ pub(super) struct BrokerStatus {
     pub(super) storage_notes: Vec<String>,
     #[serde(skip)]
     pub(super) missing_segments: Vec<MissingSegment>,
-    /// The gaps and the lack of set-aside space that a broker of release 0.4.0 reports.
+    /// Whether the broker runs a release of Klamm that does not support this tool's queries.
     #[serde(skip)]
-    pub(super) storage_problems: Vec<String>,
+    pub(super) is_other_release: bool,
     /// Whether the broker is fenced and its address has neither responded nor refused the connection.
     #[serde(skip)]
     pub(super) has_timed_out: bool,
@@ -110,6 +111,14 @@ impl BrokerStatus {
     /// Returns whether the broker can take over a partition. A stale broker would not notice its election.
     pub(super) fn is_live(&self) -> bool {
         self.state == BrokerState::Up && !self.is_stale()
+    }
+
+    /// Returns whether the stop of another node may rely on the replicas of this broker. That node may have the only intact copy of
+    /// a corrupt segment, and a failed query may hide any problem.
+    pub(super) fn is_reliable(&self) -> bool {
+        // Without a health report, a hung disk shows only as an offline log directory.
+        let may_hang = self.is_other_release && self.disks.iter().any(|disk| !disk.online);
+        !(self.is_impaired() || self.corrupt_segments > Some(0) || self.error.is_some() || may_hang)
     }
 
     /// Returns whether this is a healthy Klamm broker, whose failed probe is evidence against another node.
@@ -187,7 +196,8 @@ async fn fails_probes(admin: &Admin, brokers: &[BrokerStatus], index: usize) -> 
     let peers: Vec<&BrokerStatus> = ring.filter(|peer| peer.can_probe()).take(PROBES_MAX).collect();
     let mut has_failed = false;
     for peer in peers {
-        let request = Box::pin(request_listener_probe(admin, peer, NodeId(target.id)));
+        let query = BrokerQuery::broker_probe(NodeId(target.id));
+        let request = Box::pin(request_probe(admin, peer, &query));
         match time::timeout(ReachabilityProbe::TIMEOUT * 2, request).await {
             Ok(Some(true)) => return false,
             Ok(Some(false)) => has_failed = true,
@@ -197,10 +207,10 @@ async fn fails_probes(admin: &Admin, brokers: &[BrokerStatus], index: usize) -> 
     has_failed
 }
 
-async fn request_listener_probe(admin: &Admin, peer: &BrokerStatus, target: NodeId) -> Option<bool> {
+/// Returns whether the probe of `query` succeeds from `peer`, or `None` if the peer runs none.
+pub(super) async fn request_probe(admin: &Admin, peer: &BrokerStatus, query: &BrokerQuery) -> Option<bool> {
     let connection = connect(admin, peer.endpoint.as_ref()?).await.ok()?;
-    let response = connection.send(&ReachabilityProbe::request(target)).await.ok()?;
-    ReachabilityProbe::read_result(&response)
+    query.send(&connection, peer.id).await.ok()?.is_reachable
 }
 
 async fn query(
@@ -241,25 +251,26 @@ async fn read_fenced(admin: &Admin, endpoint: &Endpoint, broker: &mut BrokerStat
     let connection = connect(admin, endpoint).await?;
     let versions = read_versions_at(admin, &connection, None).await?;
     broker.version = Some(describe_version(&versions));
-    broker.impairments = read_impairments(&connection, &versions).await?;
-    Ok(())
+    read_health(&connection, &versions, broker).await
 }
 
 /// Opens a separate connection, so that a slow response does not block the metadata requests to the same broker.
-pub(super) async fn connect(admin: &Admin, endpoint: &Endpoint) -> Result<Connection, ClientError> {
+async fn connect(admin: &Admin, endpoint: &Endpoint) -> Result<Connection, ClientError> {
     let config = admin.client.config().connection.clone();
     Connection::open(admin.client.io(), &endpoint.host, endpoint.port, config).await
 }
 
-async fn read_impairments(
+async fn read_health(
     connection: &Connection,
     versions: &ApiVersionsResponse,
-) -> Result<Option<Vec<String>>, ClientError> {
-    if read_software_version(versions).is_none() {
-        return Ok(None);
+    broker: &mut BrokerStatus,
+) -> Result<(), ClientError> {
+    if read_software_version(versions).is_some() {
+        let health = BrokerQuery::Health.send(connection, broker.id).await?.health;
+        broker.is_other_release = health.is_none();
+        broker.impairments = health.map(|report| report.problems());
     }
-    let response = connection.send(&HealthReport::request()).await?;
-    Ok(HealthReport::of(&response).map(|report| report.problems()))
+    Ok(())
 }
 
 async fn read_version_and_disks(
@@ -276,16 +287,16 @@ async fn read_version_and_disks(
     broker.version = Some(describe_version(&versions));
     broker.features = finalized_levels(&versions);
     // Read the health first, because the next request may wait for a hung disk.
-    broker.impairments = read_impairments(&connection, &versions).await?;
-    let response = connection.send(&StorageReport::request()).await?;
-    ClientError::check(response.error_code, None)?;
-    let report = StorageReport::of(&response);
-    broker.storage_notes = StorageReport::notes_of(&response);
-    broker.missing_segments = MissingSegment::all_of(&response);
-    broker.storage_problems = StorageReport::problems_of(&response);
-    broker.remote_storage_problems = report.as_ref().map(|report| report.remote_problems.clone());
-    broker.corrupt_segments = report.as_ref().map(|report| report.corrupt_segments);
-    let disks = response.results.into_iter().map(|directory| {
+    read_health(&connection, &versions, broker).await?;
+    let response = BrokerQuery::Storage.send(&connection, broker.id).await?;
+    let report = response.storage;
+    if let Some(report) = &report {
+        broker.storage_notes.clone_from(&report.notes);
+        broker.missing_segments.clone_from(&report.missing_segments);
+        broker.remote_storage_problems = Some(report.remote_problems.clone());
+        broker.corrupt_segments = Some(report.corrupt_segments);
+    }
+    let disks = response.log_dirs.into_iter().map(|directory| {
         let total_bytes = u64::try_from(directory.total_bytes).ok().filter(|total| *total > 0);
         let report = report.as_ref().filter(|_| directory.error_code == 0);
         let strays = report.map(|report| report.strays_in(&directory.log_dir));
@@ -375,6 +386,27 @@ mod tests {
         check(30, "Kafka 4.3");
         check(999, "Kafka (metadata.version 999)");
         assert_eq!(describe_version(&ApiVersionsResponse::default()), "Kafka");
+    }
+
+    #[test]
+    fn a_stop_does_not_rely_on_a_broker_whose_disk_may_hang() {
+        let is_reliable = |is_other_release, online, error: Option<&str>| {
+            let disk = DiskStatus {
+                online,
+                ..DiskStatus::default()
+            };
+            let broker = BrokerStatus {
+                is_other_release,
+                disks: vec![disk],
+                error: error.map(str::to_owned),
+                ..BrokerStatus::default()
+            };
+            broker.is_reliable()
+        };
+        assert!(is_reliable(true, true, None));
+        assert!(is_reliable(false, false, None));
+        assert!(!is_reliable(true, false, None));
+        assert!(!is_reliable(false, true, Some("no response")));
     }
 
     #[test]

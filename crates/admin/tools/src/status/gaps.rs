@@ -25,7 +25,10 @@ impl ReportedGaps {
         let mut gaps = Self::default();
         for broker in brokers {
             for missing in &broker.missing_segments {
-                let reports = gaps.0.entry(missing.partition.clone()).or_default();
+                let reports = gaps
+                    .0
+                    .entry(TopicPartition::new(&missing.topic, missing.partition))
+                    .or_default();
                 reports.insert(broker.id, missing.clone());
             }
         }
@@ -42,8 +45,8 @@ impl ReportedGaps {
             |gap: &&MissingSegment| !gap.is_file_lost && replicas.iter().all(|id| reports.get(id) == Some(gap));
         if let Some(gap) = reports.values().next().filter(is_shared) {
             findings.notes.push(format!(
-                "No replica has the offsets {} to {} of {}, so consumers skip them",
-                gap.first_offset, gap.last_offset, gap.partition
+                "No replica has the offsets {} to {} of {topic}-{index}, so consumers skip them",
+                gap.first_offset, gap.last_offset
             ));
             findings.notes.truncate(FINDINGS_MAX);
             return Vec::new();

@@ -91,6 +91,12 @@ fn mark(broker: &mut BrokerStatus, journal: &Journal) {
 fn describe_broker(broker: &BrokerStatus) -> Vec<String> {
     let id = broker.id;
     let mut notes = Vec::from_iter(broker.storage_notes.iter().map(|note| format!("Broker {id} {note}")));
+    if broker.is_other_release {
+        notes.push(format!(
+            "Broker {id} runs another release of Klamm, so its impairments and corrupt segments are unknown. Also run \
+             `klamm status` with the binary of that release"
+        ));
+    }
     if broker.remote_storage_unknown {
         notes.push(format!(
             "Broker {id} does not report the health of its remote storage. Check its log and its tiered storage metrics"

@@ -6,10 +6,11 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use klamm_channels::BrokerQuery;
 use klamm_client::{Admin, QuorumDescription, VoterProbe};
 use klamm_io::time;
 use klamm_protocol::messages::describe_quorum_response::ReplicaState;
-use klamm_types::{NodeId, Uuid};
+use klamm_types::Uuid;
 use serde::Serialize;
 
 use super::brokers::{self, BrokerStatus, PROBES_MAX};
@@ -53,7 +54,8 @@ impl VoterStatus {
             if broker.id == self.id || !broker.can_probe() {
                 continue;
             }
-            let request = Box::pin(request_probe(admin, broker, NodeId(self.id)));
+            let query = BrokerQuery::VoterProbe { voter: self.id };
+            let request = Box::pin(brokers::request_probe(admin, broker, &query));
             let result = time::timeout(VoterProbe::TIMEOUT * 2, request).await;
             self.reachable = result.ok().flatten().or(self.reachable);
             if self.reachable == Some(true) {
@@ -134,12 +136,6 @@ impl QuorumStatus {
             election_wait: latest.election_wait(),
         }
     }
-}
-
-async fn request_probe(admin: &Admin, broker: &BrokerStatus, voter: NodeId) -> Option<bool> {
-    let connection = brokers::connect(admin, broker.endpoint.as_ref()?).await.ok()?;
-    let response = connection.send(&VoterProbe::request(voter)).await.ok()?;
-    VoterProbe::read_result(&response)
 }
 
 async fn describe(admin: &Admin) -> Result<QuorumDescription, String> {

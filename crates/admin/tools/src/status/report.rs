@@ -90,10 +90,7 @@ impl ClusterStatus {
             .filter(|broker| broker.is_live())
             .map(|broker| broker.id)
             .collect();
-        // The node to stop may have the only intact copy of a corrupt segment.
-        let impaired = brokers
-            .iter()
-            .filter(|broker| broker.is_impaired() || broker.corrupt_segments > Some(0));
+        let impaired = brokers.iter().filter(|broker| !broker.is_reliable());
         context.impaired_brokers = impaired.map(|broker| broker.id).collect();
         context.gaps = ReportedGaps::new(&brokers);
         let mut notes = notes::read(&admin, &mut brokers).await;
@@ -348,8 +345,6 @@ fn broker_problems(broker: &BrokerStatus) -> Vec<String> {
     let impaired = impaired.map(|reason| format!("Broker {id} is impaired: {reason}"));
     let remote = broker.remote_storage_problems.iter().flatten();
     let remote = remote.map(|problem| format!("Tiered storage on broker {id}: {problem}"));
-    let storage = broker.storage_problems.iter();
-    let storage = storage.map(|problem| format!("Broker {id} {problem}"));
     let corrupt = broker.corrupt_segments.filter(|count| *count > 0).map(|count| {
         format!(
             "Broker {id} has corrupt segments ({count}), which its log names. Start every stopped replica, and follow \
@@ -362,7 +357,6 @@ fn broker_problems(broker: &BrokerStatus) -> Vec<String> {
         .chain(stale)
         .chain(offline)
         .chain(corrupt)
-        .chain(storage)
         .chain(remote)
         .collect()
 }

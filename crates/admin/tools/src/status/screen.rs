@@ -42,7 +42,11 @@ pub(super) fn render(status: &ClusterStatus) -> String {
         lines.extend(list(&status.notes));
         lines.push(String::new());
     }
+    let has_other_release = status.brokers.iter().any(|broker| broker.is_other_release);
     let heading = match status.verdict {
+        Verdict::Yes if has_other_release => {
+            "No problem was found, but brokers of another release were checked only in part."
+        }
         Verdict::Yes if status.brokers.iter().any(|broker| broker.remote_storage_unknown) => {
             "The brokers and partitions are healthy, but the health of remote storage is unknown."
         }
@@ -52,7 +56,10 @@ pub(super) fn render(status: &ClusterStatus) -> String {
     };
     lines.push(heading.to_owned());
     lines.extend(list(&status.problems));
-    lines.extend(status.safe_to_stop.iter().flat_map(describe_verdict));
+    if let Some(verdict) = &status.safe_to_stop {
+        let is_partial = |broker: &BrokerStatus| broker.is_other_release && broker.id != verdict.node;
+        lines.extend(describe_verdict(verdict, status.brokers.iter().any(is_partial)));
+    }
     lines.iter().map(|line| printable(line) + "\n").collect()
 }
 
@@ -72,9 +79,12 @@ fn describe_quorum(quorum: &QuorumStatus) -> String {
     )
 }
 
-fn describe_verdict(verdict: &StopVerdict) -> Vec<String> {
+fn describe_verdict(verdict: &StopVerdict, relies_on_other_release: bool) -> Vec<String> {
     let node = verdict.node;
     let mut lines = vec![match (verdict.verdict, verdict.unavoidable.is_empty()) {
+        (Verdict::Yes, true) if relies_on_other_release => {
+            format!("Node {node} can be stopped if `klamm status` of the other release finds no problem either.")
+        }
         (Verdict::Yes, true) => format!("Node {node} is safe to stop."),
         (Verdict::Yes, false) => format!("Node {node} can be stopped, with this downtime:"),
         (Verdict::No, _) => format!("Node {node} is not safe to stop:"),

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use klamm_channels::BrokerChannels;
-use klamm_client::{HealthReport, ReachabilityProbe, read_software_version, software_version_request};
+use klamm_channels::{BrokerChannels, BrokerQuery, BrokerQueryResponse};
+use klamm_client::{ReachabilityProbe, read_software_version, software_version_request};
 use klamm_healing::{Observation, PeerContact, PeerStatus, Software};
 use klamm_io::{TaskKind, Tasks, time};
 use klamm_lifecycle::{ControllerChannel, FencingCheck, LargePacketCheck};
 use klamm_quorum::QuorumHandle;
 use klamm_replica::ReplicaManager;
-use klamm_types::NodeId;
+use klamm_types::{ErrorCode, NodeId};
 
 use crate::membership;
 use crate::shared_server::SharedServer;
@@ -86,24 +86,31 @@ impl PeerQueries {
     }
 
     async fn query_status(&self, peer: NodeId, timeout: Duration) -> Option<(NodeId, PeerStatus)> {
-        let response = time::timeout(timeout, self.new_channels().send(peer, &HealthReport::request())).await;
-        let report = HealthReport::of(&response.ok()?.ok()?).unwrap_or_default();
-        let status = match report.impairment {
-            _ if report.has_blocked_disk => PeerStatus::BlockedDisk,
-            Some(_) => PeerStatus::Impaired,
-            None => PeerStatus::Healthy,
+        let response = self.query(peer, &BrokerQuery::Health, timeout).await?;
+        let status = match &response.health {
+            Some(report) if report.has_blocked_disk => PeerStatus::BlockedDisk,
+            Some(report) if report.impairment.is_some() => PeerStatus::Impaired,
+            // A broker without a report has described its log directories instead, which shows a hung disk.
+            None if response.has_offline_log_dir() => PeerStatus::Impaired,
+            _ => PeerStatus::Healthy,
         };
         Some((peer, status))
     }
 
-    /// A Kafka broker cannot probe. Its response counts as a success, or a demotion would never end.
+    /// A broker that cannot probe, such as Apache Kafka, counts as a success, or a demotion would never end.
     async fn request_probe(&self, peer: NodeId) -> Option<(NodeId, bool)> {
-        let request = ReachabilityProbe::request(self.node_id);
-        let response = time::timeout(ReachabilityProbe::TIMEOUT * 2, self.new_channels().send(peer, &request)).await;
-        Some((
-            peer,
-            ReachabilityProbe::read_result(&response.ok()?.ok()?).unwrap_or(true),
-        ))
+        let query = BrokerQuery::broker_probe(self.node_id);
+        let response = self.query(peer, &query, ReachabilityProbe::TIMEOUT * 2).await?;
+        Some((peer, response.is_reachable.unwrap_or(true)))
+    }
+
+    /// Returns `None` if the peer does not respond. A peer that denies the query has responded without a report.
+    async fn query(&self, peer: NodeId, query: &BrokerQuery, timeout: Duration) -> Option<BrokerQueryResponse> {
+        let channels = self.new_channels();
+        match time::timeout(timeout, query.send(&channels, peer.0)).await.ok()? {
+            Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => Some(Default::default()),
+            result => result.ok(),
+        }
     }
 
     /// Returns an empty pool, because a hung disk or a lost large packet may block an earlier connection.

@@ -18,12 +18,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use klamm_channels::Cluster;
-use klamm_client::{ClientError, LeaderCheck, LoadQuery, LoadReport};
+use klamm_client::{ClientError, LeaderCheck};
 use klamm_planner::{Goal, Options, Partition, Plan, Snapshot};
 use klamm_types::{TopicName, TopicPartition};
 
 use self::deletions::PendingDeletions;
 use self::outages::OutageTimers;
+pub(crate) use self::requests::is_klamm_broker;
 use self::traffic::TrafficMeter;
 use crate::errors::is_transient;
 use crate::journal::Journal;
@@ -194,12 +195,6 @@ impl Observation {
     }
 }
 
-/// Returns whether a broker responds and runs Klamm.
-pub(crate) async fn is_klamm_broker(cluster: &Cluster, broker: i32) -> bool {
-    let outcome = requests::describe_log_dirs(cluster, broker, Some(&BTreeSet::new()), LoadQuery::Latency).await;
-    outcome.is_ok_and(|(response, _)| LoadReport::of(&response).is_some())
-}
-
 /// Adds the log directories of the `live` brokers to the snapshot, and returns the brokers' latencies.
 async fn add_log_dirs(
     cluster: &Cluster,
@@ -216,14 +211,14 @@ async fn add_log_dirs(
         FULL_REPORTS_IN_FLIGHT_MAX
     };
     for brokers in live.chunks(concurrency) {
-        let describe = |broker: &i32| requests::describe_log_dirs(cluster, *broker, selection, LoadQuery::Latency);
+        let describe = |broker: &i32| requests::describe_log_dirs(cluster, *broker, selection, false);
         for (broker, outcome) in brokers.iter().zip(join_all(brokers.iter().map(describe)).await) {
             match outcome {
                 Ok((response, round_trip)) => {
                     latencies.extend(
                         Latency::of(&response, selection.map(|_| round_trip)).map(|latency| (*broker, latency)),
                     );
-                    builder.add_log_dirs(*broker, &response.results);
+                    builder.add_log_dirs(*broker, &response.log_dirs);
                 }
                 Err(error) if is_transient(&error) => is_any_unreachable = true,
                 Err(error) => return Err(error),

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_channels::{Cluster, check_action, no_error};
-use klamm_client::{ClientError, LoadQuery, Reassignment, requests};
+use klamm_channels::{BrokerQuery, BrokerQueryResponse, Cluster, check_action, no_error};
+use klamm_client::{ClientError, Reassignment, read_software_version, requests, software_version_request};
 use klamm_config::keys::topic;
 use klamm_io::time;
 use klamm_protocol::ApiKey;
+use klamm_protocol::messages::DescribeLogDirsRequest;
 use klamm_protocol::messages::metadata_response::MetadataResponseTopic;
-use klamm_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use klamm_types::{ErrorCode, TopicName, TopicPartition};
 
 use super::Selection;
@@ -77,16 +77,16 @@ pub(super) async fn describe_topic_configs(
     Ok(topics.collect())
 }
 
-/// Describes a broker's log directories, and returns the response with its round-trip time.
+/// Describes a broker's log directories and its load, and returns the response with its round-trip time.
 pub(super) async fn describe_log_dirs(
     cluster: &Cluster,
     broker: i32,
     selection: Selection<'_>,
-    query: LoadQuery,
-) -> Result<(DescribeLogDirsResponse, Duration), ClientError> {
+    includes_traffic: bool,
+) -> Result<(BrokerQueryResponse, Duration), ClientError> {
     let request = DescribeLogDirsRequest {
         topics: selection.map(requests::log_dir_topics),
-        unknown_tagged_fields: vec![query.to_tagged_field()],
+        ..BrokerQuery::Load { includes_traffic }.to_request()
     };
     let sent_at = cluster.now();
     let timeout = if selection.is_some() {
@@ -103,7 +103,14 @@ pub(super) async fn describe_log_dirs(
         &None,
         &format!("describe the log directories of broker {broker}"),
     )?;
-    Ok((response, cluster.now().since(sent_at)))
+    let round_trip = cluster.now().since(sent_at);
+    Ok((BrokerQueryResponse::from_response(response)?, round_trip))
+}
+
+/// Returns whether a broker responds and runs any release of Klamm.
+pub(crate) async fn is_klamm_broker(cluster: &Cluster, broker: i32) -> bool {
+    let response = time::timeout(PARTIAL_TIMEOUT, cluster.send(broker, &software_version_request())).await;
+    matches!(response, Ok(Ok(response)) if read_software_version(&response).is_some())
 }
 
 /// The times after which a broker counts as unreachable.

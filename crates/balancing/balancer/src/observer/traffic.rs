@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use klamm_channels::Cluster;
-use klamm_client::{LoadQuery, LoadReport};
 use klamm_io::{Monotonic, time};
 use klamm_planner::Snapshot;
 use klamm_types::TopicPartition;
@@ -65,18 +64,14 @@ impl Sample {
     /// Returns `None` if any broker does not report its counters.
     async fn take(cluster: &Cluster, brokers: &[i32]) -> Option<Self> {
         let no_partitions = BTreeSet::new();
-        let query = |broker: &i32| {
-            requests::describe_log_dirs(cluster, *broker, Some(&no_partitions), LoadQuery::LatencyAndTraffic)
-        };
+        let query = |broker: &i32| requests::describe_log_dirs(cluster, *broker, Some(&no_partitions), true);
         let mut counters = BTreeMap::new();
         for (broker, outcome) in brokers.iter().zip(join_all(brokers.iter().map(query)).await) {
-            let report = LoadReport::of(&outcome.ok()?.0)?;
-            counters.extend(
-                report
-                    .traffic
-                    .into_iter()
-                    .map(|(partition, bytes)| ((partition, *broker), bytes)),
-            );
+            for (topic, partitions) in outcome.ok()?.0.load?.traffic {
+                for (partition, bytes) in partitions {
+                    counters.insert((TopicPartition::new(&topic, partition), *broker), bytes);
+                }
+            }
         }
         Some(Self {
             at: cluster.now(),

@@ -6,16 +6,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use klamm_client::LoadReport;
+use klamm_channels::BrokerQueryResponse;
 use klamm_io::Monotonic;
-use klamm_protocol::messages::DescribeLogDirsResponse;
 
 /// A measure of how responsive a broker is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Latency {
     /// The 99th percentile of the produce requests that waited for replication.
     Produce(Duration),
-    /// The round-trip time of a small request, for an Apache Kafka broker, which reports no latency.
+    /// The round-trip time of a small request, for a broker that reports no latency, such as Apache Kafka.
     RoundTrip(Duration),
 }
 
@@ -40,8 +39,8 @@ struct Baseline {
 
 impl Latency {
     /// Returns the latency that a response shows. `round_trip` is `None` if the response was too large to be a probe.
-    pub(crate) fn of(response: &DescribeLogDirsResponse, round_trip: Option<Duration>) -> Option<Self> {
-        match LoadReport::of(response) {
+    pub(crate) fn of(response: &BrokerQueryResponse, round_trip: Option<Duration>) -> Option<Self> {
+        match &response.load {
             Some(report) => report.produce_p99.map(Self::Produce),
             None => round_trip.map(Self::RoundTrip),
         }

@@ -134,7 +134,7 @@ impl LedPartition {
             log_start_offset: log.start.0,
             high_watermark: log.high_watermark.0,
             log_end_offset: log.end.0,
-            is_compacted: Some(log.tombstone_retention_ms.is_some()),
+            is_compacted: log.tombstone_retention_ms.is_some(),
             open_transactions: open.count,
             has_missed_marker: status.has_holes && open.has_ended_on_source,
             ..status

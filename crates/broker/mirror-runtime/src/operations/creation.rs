@@ -140,7 +140,11 @@ async fn probe(destination: &Destination, broker: i32, settings: &Definition) ->
             settings.source
         ),
         Ok(Some(Err(problem))) => format!("cannot read the source: {problem}"),
-        Ok(None) => "runs Apache Kafka or an older Klamm, which cannot mirror; replace it first".to_owned(),
+        Ok(None) => {
+            "cannot test the source, because it runs Apache Kafka or another release of Klamm; replace or upgrade it \
+                     first"
+                .to_owned()
+        }
         Err(error) => {
             return Some(Finding::new(
                 FindingKind::Unknown,

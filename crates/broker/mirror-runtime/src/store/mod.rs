@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use klamm_channels::{Cluster, NameChange};
+use klamm_channels::{BrokerQuery, Cluster, NameChange};
 use klamm_client::{ClientError, LeaderCheck};
 use klamm_io::time;
 use klamm_metadata::MetadataImage;
 use klamm_mirror::{
-    BrokerReport, Definition, Entry, History, Lease, Mirror, MirrorId, Record, SourceLocation, SourceProbe,
-    StateChange, StoredState, validate_name,
+    BrokerReport, Definition, Entry, History, Lease, Mirror, MirrorId, Record, SourceLocation, StateChange,
+    StoredState, validate_name,
 };
 use klamm_types::{ErrorCode, NodeId};
 
@@ -102,7 +102,7 @@ impl Store {
         Ok(self.write(state, &[Entry::Lease(lease)]).await?.lease() == Some(lease))
     }
 
-    /// Queries `brokers` concurrently. The result is `Ok(None)` for a broker without mirroring, such as Apache Kafka.
+    /// Queries `brokers` concurrently. The result is `Ok(None)` for a broker that sends no report, such as Apache Kafka.
     pub async fn reports(
         &self,
         brokers: &[i32],
@@ -120,22 +120,20 @@ impl Store {
     }
 
     async fn query_report(&self, broker: i32, timeout: Duration) -> Result<Option<BrokerReport>, ClientError> {
-        let response = time::timeout(timeout, self.cluster.send(broker, &BrokerReport::request())).await;
+        let response = time::timeout(timeout, BrokerQuery::Mirrors.send(&self.cluster, broker)).await;
         let response = response.map_err(|_| ClientError::Timeout(format!("broker {broker} did not respond")))??;
-        ClientError::check(response.error_code, None)?;
-        Ok(BrokerReport::of(&response))
+        Ok(response.mirrors)
     }
 
     /// Lets a broker connect to a source. Returns the source's cluster ID or the broker's error, or `None` for a broker
-    /// without mirroring.
+    /// that runs no probe.
     pub async fn probe(
         &self,
         broker: i32,
         source: &SourceLocation,
     ) -> Result<Option<Result<String, String>>, ClientError> {
-        let response = self.cluster.send(broker, &SourceProbe::request(source)).await?;
-        ClientError::check(response.error_code, None)?;
-        Ok(SourceProbe::of(&response))
+        let query = BrokerQuery::SourceProbe(source.clone());
+        Ok(query.send(&self.cluster, broker).await?.source_cluster_id)
     }
 
     /// Appends records to `__klamm_mirror` in order, and creates the topic if it is missing. The records are committed on

@@ -38,8 +38,8 @@ impl KafkaLeaderCheck {
         for (broker, report) in reports {
             if matches!(report, Ok(None)) {
                 let message = format!(
-                    "broker {broker} leads partitions but does not mirror; move the leadership with klamm brokers \
-                     maintenance {broker}"
+                    "broker {broker} leads partitions but sends no mirror report. If it runs another release of Klamm, finish \
+                     the rolling upgrade. Apache Kafka does not mirror; move its leadership with klamm brokers maintenance {broker}"
                 );
                 round.outcome.problems.push(SyncFindingKind::Setting.finding(message));
             } else {

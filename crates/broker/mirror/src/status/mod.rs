@@ -22,7 +22,7 @@ pub use finding::{DELETION_REMEDY, Finding, FindingKind, RECOPY_REMEDY, describe
 pub use losses::{ListedOffsets, find_losses};
 pub use partition::{Leader, PartitionStatus, SourceEnd};
 
-/// The response of each broker: its report, `None` from a broker that runs Apache Kafka, or the request's error.
+/// The response of each broker: its report, `None` from Apache Kafka or another release of Klamm, or the request's error.
 pub type Reports = BTreeMap<i32, Result<Option<BrokerReport>, String>>;
 
 /// A mirrored topic that exists in this cluster.

@@ -149,11 +149,7 @@ impl PartitionStatus {
     /// Explains the possible holes, if the leader reports any.
     pub(super) fn describe_holes(&self) -> Option<&'static str> {
         let report = self.report.as_ref().ok().filter(|report| report.has_holes)?;
-        Some(if report.is_compacted == Some(false) {
-            UNKNOWN_HOLES
-        } else {
-            HOLES
-        })
+        Some(if report.is_compacted { HOLES } else { UNKNOWN_HOLES })
     }
 
     /// Returns the known and possible losses of a failover.
@@ -265,8 +261,8 @@ impl<'a> ReportIndex<'a> {
             }
             (Some(Ok(None)), _) => {
                 let message = format!(
-                    "the leader, broker {broker}, runs Apache Kafka or an older Klamm and does not mirror; move the \
-                     leadership with klamm brokers maintenance {broker}"
+                    "the leader, broker {broker}, sent no mirror report. If it runs another release of Klamm, finish the \
+                     rolling upgrade. Apache Kafka does not mirror; move its leadership with klamm brokers maintenance {broker}"
                 );
                 return Err(Finding::new(FindingKind::KafkaLeader, message));
             }

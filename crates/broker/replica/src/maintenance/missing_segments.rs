@@ -59,7 +59,8 @@ impl MissingSegments {
 
 fn describe(name: &TopicPartition, missing: &MissingOffsets) -> MissingSegment {
     MissingSegment {
-        partition: name.clone(),
+        topic: name.topic.to_string(),
+        partition: name.partition.0,
         first_offset: missing.offsets.start.0,
         last_offset: missing.offsets.end.0 - 1,
         count: missing.count,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use klamm_audit::{Change, Deduplicator, Disposition, Event, EventBuilder};
+use klamm_channels::RecentChange;
 use klamm_io::Io;
 use klamm_io::metrics::{Collect, Sample};
 use klamm_protocol::ApiKey;
@@ -12,7 +13,7 @@ use klamm_types::{ErrorCode, Timestamp};
 use parking_lot::Mutex;
 
 use super::event_queue::{EventQueue, QUEUE_BYTES_MAX};
-use super::recent_change::RecentChange;
+use super::recent_change::{RECENT_CHANGES_MAX, describe_change};
 use super::requester::Requester;
 use crate::metrics;
 
@@ -57,10 +58,10 @@ impl EventLog {
             return;
         };
         let mut recent_changes = recent_changes.lock();
-        if recent_changes.len() == RecentChange::RETAINED_MAX {
+        if recent_changes.len() == RECENT_CHANGES_MAX {
             recent_changes.pop_front();
         }
-        recent_changes.push_back(RecentChange::new(self.io.clock.wall(), requester, change));
+        recent_changes.push_back(describe_change(self.io.clock.wall(), requester, change));
     }
 
     /// Writes the event of an authentication or a schema registration, aggregating repeats so that a client that keeps

@@ -25,6 +25,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use klamm_audit::{Activity, Authentication, Deduplicator, Denial, Event, EventBuilder, RegistryChange};
+use klamm_channels::RecentChange;
 use klamm_config::{NodeConfig, keys};
 use klamm_io::Io;
 use parking_lot::Mutex;
@@ -34,7 +35,6 @@ use self::event_queue::EventQueue;
 
 pub(crate) use audited_request::{AuditedRequest, Decider, RequestCopy};
 pub use console_change::AuditedConsoleChange;
-pub use recent_change::RecentChange;
 pub use registry_change::AuditedRegistryChange;
 pub(crate) use requester::Requester;
 pub use topic::{AUDIT_CLIENT, AuditTopicChannels};

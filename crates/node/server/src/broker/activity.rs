@@ -1,129 +1,25 @@
 //! Records recent broker activity that the console shows but no Kafka API exposes: traffic rates, and which client
 //! requested which change.
 //!
-//! A console requests the activity from every broker with a tagged field of DescribeLogDirs (KIP-482), which Apache Kafka
-//! ignores (docs/decisions/0017). The activity is encoded as JSON and kept only in memory.
+//! A console queries the activity of every broker (docs/decisions/0017). It is kept only in memory.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use klamm_client::requests;
+use klamm_channels::{Activity, Rates, Tiering};
 use klamm_io::{Io, TaskKind, time};
-use klamm_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
-use klamm_protocol::private_tags::BROKER_ACTIVITY_TAG;
 use klamm_replica::{RemoteUsage, ReplicaManager, Traffic};
 use klamm_types::{Timestamp, TopicName};
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 
-use crate::audit::{Audit, RecentChange};
-
-/// The recent activity of one broker.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Activity {
-    /// Rates for the last hour, oldest first, keyed by the end of each [`TRAFFIC_PERIOD`] (Unix time in milliseconds, a
-    /// multiple of the period).
-    pub traffic: VecDeque<(i64, Rates)>,
-    /// Rates in the last period, for the topics that had traffic.
-    pub topics: BTreeMap<String, Rates>,
-    /// Recent metadata changes, oldest first.
-    pub changes: Vec<RecentChange>,
-    /// The topics that use tiered storage.
-    pub tiered_topics: BTreeMap<String, Tiering>,
-}
-
-/// A topic's size in remote storage and its upload lag. The fields are those of [`RemoteUsage`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Tiering {
-    pub bytes: u64,
-    pub lag_bytes: u64,
-    pub lag_seconds: u64,
-}
-
-/// Client produce and consume rates, per second.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Rates {
-    pub records_in: f32,
-    pub bytes_in: f32,
-    pub bytes_out: f32,
-}
+use crate::audit::Audit;
 
 /// Measures traffic by sampling the partition counters once per period, which adds no work to the produce path.
 #[derive(Debug, Default)]
 pub(crate) struct TrafficMeter(Mutex<Activity>);
 
 type Counters = BTreeMap<TopicName, Traffic>;
-
-impl Activity {
-    /// Builds a DescribeLogDirs request that asks only for the broker's activity and names no partitions.
-    pub fn request() -> DescribeLogDirsRequest {
-        requests::tagged_query(BROKER_ACTIVITY_TAG, Bytes::new())
-    }
-
-    /// Extracts the activity. Returns `None` if the broker is Apache Kafka or has no console, or if the requester lacks
-    /// ClusterAction.
-    pub fn from_response(response: &DescribeLogDirsResponse) -> Option<Self> {
-        let (_, json) = response
-            .unknown_tagged_fields
-            .iter()
-            .find(|(tag, _)| *tag == BROKER_ACTIVITY_TAG)?;
-        serde_json::from_slice(json).ok()
-    }
-
-    pub(crate) fn is_requested(request: &DescribeLogDirsRequest) -> bool {
-        request
-            .unknown_tagged_fields
-            .iter()
-            .any(|(tag, _)| *tag == BROKER_ACTIVITY_TAG)
-    }
-
-    /// Records the period that ends at `now`, in which the counters went from `before` to `after`.
-    fn record_period(&mut self, now: Timestamp, elapsed: Duration, before: &Counters, after: &Counters) {
-        let mut total = Rates::default();
-        self.topics.clear();
-        for (topic, after) in after {
-            let before = before.get(topic).copied().unwrap_or_default();
-            // Saturate at zero, because the counters decrease when a partition leaves this broker.
-            let rate = |before: u64, after: u64| after.saturating_sub(before) as f32 / elapsed.as_secs_f32();
-            let rates = Rates {
-                records_in: rate(before.messages_in, after.messages_in),
-                bytes_in: rate(before.bytes_in, after.bytes_in),
-                bytes_out: rate(before.bytes_out, after.bytes_out),
-            };
-            if rates != Rates::default() {
-                total += rates;
-                self.topics.insert(topic.to_string(), rates);
-            }
-        }
-        let end = (now.0 + PERIOD_MS / 2) / PERIOD_MS * PERIOD_MS;
-        // Remove expired entries. Also remove entries at or after `end`, because a period would otherwise appear twice
-        // after the clock was set back.
-        self.traffic.retain(|(at, _)| (end - HISTORY_MS..end).contains(at));
-        self.traffic.push_back((end, total));
-    }
-}
-
-impl std::ops::AddAssign for Rates {
-    fn add_assign(&mut self, other: Self) {
-        self.records_in += other.records_in;
-        self.bytes_in += other.bytes_in;
-        self.bytes_out += other.bytes_out;
-    }
-}
-
-impl Tiering {
-    /// Adds the report of another broker. Each broker knows the whole remote size, but only the lag of its own leaders.
-    pub fn merge(&mut self, other: Self) {
-        self.bytes = self.bytes.max(other.bytes);
-        self.lag_bytes += other.lag_bytes;
-        self.lag_seconds = self.lag_seconds.max(other.lag_seconds);
-    }
-}
 
 impl TrafficMeter {
     pub(crate) fn start(io: &Io, replicas: Arc<ReplicaManager>) -> Arc<Self> {
@@ -133,8 +29,8 @@ impl TrafficMeter {
         meter
     }
 
-    /// Encodes the traffic and the recent changes as the tagged field of a DescribeLogDirs response.
-    pub(crate) fn to_tagged_field(&self, audit: &Audit, replicas: &ReplicaManager) -> Option<(u32, Bytes)> {
+    /// Returns the traffic with the recent changes and the use of tiered storage.
+    pub(crate) fn activity(&self, audit: &Audit, replicas: &ReplicaManager) -> Activity {
         let mut activity = self.0.lock().clone();
         activity.changes = audit.recent_changes();
         for (topic, usage) in replicas.remote_tier().map(|tier| tier.usage()).unwrap_or_default() {
@@ -152,7 +48,7 @@ impl TrafficMeter {
                 },
             );
         }
-        Some((BROKER_ACTIVITY_TAG, serde_json::to_vec(&activity).ok()?.into()))
+        activity
     }
 
     async fn run(self: Arc<Self>, io: Io, replicas: Arc<ReplicaManager>) {
@@ -167,12 +63,35 @@ impl TrafficMeter {
             let now = io.clock.wall();
             let ended_at = io.clock.monotonic();
             let after = io.disk_threads.compute(move || replicas.traffic_by_topic()).await;
-            self.0
-                .lock()
-                .record_period(now, ended_at.since(started_at), &before, &after);
+            record_period(&mut self.0.lock(), now, ended_at.since(started_at), &before, &after);
             (before, started_at) = (after, ended_at);
         }
     }
+}
+
+/// Records the period that ends at `now`, in which the counters went from `before` to `after`.
+fn record_period(activity: &mut Activity, now: Timestamp, elapsed: Duration, before: &Counters, after: &Counters) {
+    let mut total = Rates::default();
+    activity.topics.clear();
+    for (topic, after) in after {
+        let before = before.get(topic).copied().unwrap_or_default();
+        // Saturate at zero, because the counters decrease when a partition leaves this broker.
+        let rate = |before: u64, after: u64| after.saturating_sub(before) as f32 / elapsed.as_secs_f32();
+        let rates = Rates {
+            records_in: rate(before.messages_in, after.messages_in),
+            bytes_in: rate(before.bytes_in, after.bytes_in),
+            bytes_out: rate(before.bytes_out, after.bytes_out),
+        };
+        if rates != Rates::default() {
+            total += rates;
+            activity.topics.insert(topic.to_string(), rates);
+        }
+    }
+    let end = (now.0 + PERIOD_MS / 2) / PERIOD_MS * PERIOD_MS;
+    // Remove expired entries. Also remove entries at or after `end`, because a period would otherwise appear twice
+    // after the clock was set back.
+    activity.traffic.retain(|(at, _)| (end - HISTORY_MS..end).contains(at));
+    activity.traffic.push_back((end, total));
 }
 
 pub const TRAFFIC_PERIOD: Duration = Duration::from_secs(10);
@@ -197,7 +116,13 @@ mod tests {
         let after = counters(&[("busy", 250), ("idle", 9), ("moved", 40), ("new", 10)]);
         let mut activity = Activity::default();
         for period in 1..=400 {
-            activity.record_period(Timestamp(period * PERIOD_MS + 3), TRAFFIC_PERIOD, &before, &after);
+            record_period(
+                &mut activity,
+                Timestamp(period * PERIOD_MS + 3),
+                TRAFFIC_PERIOD,
+                &before,
+                &after,
+            );
         }
         let rates: Vec<_> = activity
             .topics

@@ -12,6 +12,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use klamm_authorizer::Acls;
+use klamm_channels::{GroupTelemetry, TelemetryQuery};
 use klamm_config::{NodeConfig, keys};
 use klamm_coordinator_runtime::Coordinators;
 use klamm_io::Io;
@@ -40,9 +41,9 @@ use crate::metrics::BrokerMetrics;
 use crate::quota::{ClientQuotaManager, ProducerLimit, StaticQuota};
 use crate::request::{ConnectedClients, FailureLog};
 use crate::session::Resources;
-use crate::telemetry::{ClientTelemetry, GroupTelemetry, TelemetryQuery};
+use crate::telemetry::ClientTelemetry;
 
-pub use activity::{Activity, Rates, TRAFFIC_PERIOD, Tiering};
+pub use activity::TRAFFIC_PERIOD;
 pub(crate) use auto_topic_creation::AutoTopicCreation;
 pub(crate) use forwarder::envelope;
 pub(crate) use share_sessions::{

@@ -1,24 +1,14 @@
 //! DescribeLogDirs, versions 1 to 5: returns the replicas and the disk usage of each log directory.
 //!
 //! Version 3 adds a top-level error, version 4 adds disk sizes, and version 5 reports whether a directory is cordoned. As
-//! an extension to Kafka, a broker that sends the tag of [`Activity`], [`ClientList`] or [`TelemetryQuery`] also receives
-//! this broker's activity, clients or client telemetry. The balancer requests a [`LoadReport`] in the same way,
-//! and the tools request a [`StorageReport`] or a [`HealthReport`]. Brokers and tools request a [`ReachabilityProbe`].
-//! Mirroring adds the [`BrokerReport`] and the [`SourceProbe`].
+//! an extension to Kafka, the request can carry a [`BrokerQuery`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::pin::Pin;
 use std::sync::Arc;
 
-use klamm_client::{
-    ConnectionConfig, Endpoint, HealthReport, LoadQuery, LoadReport, PeerCheck, ReachabilityProbe, StorageReport,
-    StrayData, VoterProbe,
-};
-use klamm_config::keys;
+use klamm_channels::BrokerQuery;
 use klamm_metadata::MetadataVersion;
-use klamm_mirror::{BrokerReport, SourceLocation, SourceProbe};
-use klamm_mirror_runtime::source::{Source, TokenCache};
 use klamm_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use klamm_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
@@ -26,11 +16,10 @@ use klamm_protocol::messages::describe_log_dirs_response::{
 use klamm_replica::{Directory, MovingReplica, Partition, ReplicaManager};
 use klamm_types::{ErrorCode, TopicPartition};
 
-use crate::authorization::{Operation, Resource};
-use crate::broker::{Activity, Broker};
-use crate::request::{ClientList, ClusterAccess};
+use super::broker_query;
+use crate::broker::Broker;
+use crate::request::ClusterAccess;
 use crate::session::Session;
-use crate::telemetry::TelemetryQuery;
 
 pub(crate) fn handle(
     session: &Session<'_>,
@@ -39,183 +28,28 @@ pub(crate) fn handle(
 ) -> impl Future<Output = DescribeLogDirsResponse> + use<> {
     let broker = session.broker.clone();
     let replicas = session.replicas(&access).clone();
-    let includes_activity =
-        Activity::is_requested(&request) && session.allows(Operation::ClusterAction, Resource::Cluster);
-    let includes_clients =
-        ClientList::is_requested(&request) && session.allows(Operation::ClusterAction, Resource::Cluster);
-    let telemetry_query =
-        TelemetryQuery::from_request(&request).filter(|_| session.allows(Operation::ClusterAction, Resource::Cluster));
     let version = session.metadata().features().metadata_version;
     let supports_cordons = version.is_some_and(MetadataVersion::supports_cordoned_log_dirs);
-    let has_peers = session.metadata().cluster().brokers.len() > 1;
-    let probe = requested_probe(session, &request);
-    let mirror_query = requested_mirror_query(session, &request);
+    let query = BrokerQuery::from_request(&request);
+    let describes_log_dirs = matches!(query, None | Some(BrokerQuery::Storage | BrokerQuery::Load { .. }));
+    let pending = query.map(|query| broker_query::handle(session, replicas.clone(), query));
     async move {
-        if let Some(query) = mirror_query {
-            return query.await;
-        }
-        if let Some(probe) = probe {
-            return probe.run(&broker.io).await;
-        }
-        if HealthReport::is_requested(&request) {
-            return health_report(&broker, &replicas).to_response();
-        }
-        if let Some(probe) = requested_voter_probe(&broker, &request) {
-            return probe.run(&broker.io).await;
-        }
-        // Querying file system usage may block.
-        let describe = {
-            let broker = broker.clone();
-            move || {
-                let mut response = describe_all(&broker, &replicas, &request);
-                for result in &mut response.results {
-                    result.is_cordoned &= supports_cordons;
-                }
-                if includes_activity && let Some(traffic) = &broker.traffic {
-                    response
-                        .unknown_tagged_fields
-                        .extend(traffic.to_tagged_field(&broker.audit, &replicas));
-                }
-                if includes_clients && let Some(clients) = &broker.clients {
-                    response.unknown_tagged_fields.extend(clients.to_tagged_field());
-                }
-                if let Some(telemetry) = telemetry_query.and_then(|query| broker.group_telemetry(&query)) {
-                    response.unknown_tagged_fields.extend(telemetry.to_tagged_field());
-                }
-                if let Some(query) = LoadQuery::of(&request) {
-                    let report = load_report(&broker, &replicas, query);
-                    response.unknown_tagged_fields.push(report.to_tagged_field());
-                }
-                if StorageReport::is_requested(&request) {
-                    let mut notes = replicas.storage_notes();
-                    notes.extend(describe_slow_failover(&broker).filter(|_| has_peers));
-                    let limit = broker.producer_limit.as_ref();
-                    notes.extend(limit.and_then(|limit| limit.describe(replicas.producer_count())));
-                    response.unknown_tagged_fields.extend([
-                        storage_report(&broker, &replicas).to_tagged_field(),
-                        StorageReport::notes_to_tagged_field(&notes),
-                        klamm_client::MissingSegment::to_tagged_field(&replicas.missing_segments()),
-                    ]);
-                }
-                response
-            }
+        let mut response = match pending {
+            Some(pending) => pending.await,
+            None => DescribeLogDirsResponse::default(),
         };
-        broker.io.disk_threads.run(describe).await
-    }
-}
-
-/// Returns the probe that a broker or a tool requests. The address comes from the metadata, never from the request.
-fn requested_probe(session: &Session<'_>, request: &DescribeLogDirsRequest) -> Option<ReachabilityProbe> {
-    let id = ReachabilityProbe::requested_broker(request)?;
-    let config = session.broker.configs.node();
-    let (listener, _) = config.listeners().inter_broker();
-    let metadata = session.metadata();
-    let address = metadata.cluster().broker(id)?.listener(listener)?;
-    Some(ReachabilityProbe {
-        endpoint: Endpoint::new(&address.host, address.port),
-        config: ConnectionConfig {
-            client_id: "klamm-self-healing".to_owned(),
-            peer_check: PeerCheck::for_broker(Some(&session.broker.cluster_id.as_str().into()), id),
-            security: session.broker.security.client(listener),
-            ..ConnectionConfig::default()
-        },
-    })
-}
-
-/// Returns the pending response if the request is for the mirror report or for a probe of a mirror's source.
-fn requested_mirror_query(
-    session: &Session<'_>,
-    request: &DescribeLogDirsRequest,
-) -> Option<Pin<Box<dyn Future<Output = DescribeLogDirsResponse> + Send>>> {
-    let broker = session.broker.clone();
-    if BrokerReport::is_requested(request) {
-        let shows_topic = |topic: &str| session.allows(Operation::Describe, Resource::Topic(topic));
-        let shows_group = |group: &str| session.allows(Operation::Describe, Resource::Group(group));
-        let report = broker.mirrors.select(&shows_topic, &shows_group);
-        let clock = broker.io.clock.clone();
-        let respond = move || report(clock.wall().0).to_response();
-        return Some(Box::pin(async move { broker.io.disk_threads.compute(respond).await }));
-    }
-    let location = SourceProbe::requested(request)?;
-    // The request chooses the address, so it needs the permission with which it could also create the mirror.
-    let is_allowed = session.allows(Operation::AlterConfigs, Resource::Cluster);
-    Some(Box::pin(async move {
-        SourceProbe::to_response(&if is_allowed {
-            probe_source(&broker, &location).await
-        } else {
-            Err("creating a mirror needs the AlterConfigs permission on the cluster".to_owned())
-        })
-    }))
-}
-
-/// Connects to a source, and returns its cluster ID.
-async fn probe_source(broker: &Broker, location: &SourceLocation) -> Result<String, String> {
-    let directory = broker.configs.node().get(keys::KLAMM_MIRROR_SOURCES_DIR);
-    let source = Source::open(&broker.io, location, &directory, &TokenCache::default(), None).await;
-    Ok(source.map_err(|error| error.to_string())?.cluster_id().to_owned())
-}
-
-/// Returns a clause whose subject is the broker, if a client's `acks` keeps other brokers from replacing it early.
-fn describe_slow_failover(broker: &Broker) -> Option<String> {
-    let write = broker.lifecycle.session().early_failover().blocking_write()?;
-    Some(format!(
-        "has recently taken writes with {write}, so a pause or a hung disk fails over only after Kafka's timeouts; use \
-         acks=all for a faster failover"
-    ))
-}
-
-fn health_report(broker: &Broker, replicas: &ReplicaManager) -> HealthReport {
-    let health = broker.lifecycle.session().health();
-    let impairment = health.impairment().or(health.isolation()).or(health.demotion());
-    let hung = replicas.hung_directories();
-    let paths = hung
-        .iter()
-        .map(|directory| absolute(broker, directory.log_dir().path()));
-    HealthReport {
-        impairment: impairment.map(str::to_owned),
-        has_blocked_disk: replicas.has_blocked_disk(),
-        hung_directories: paths.collect(),
-    }
-}
-
-/// Returns the probe that a tool requests. The address comes from the voter set, never from the request.
-fn requested_voter_probe(broker: &Broker, request: &DescribeLogDirsRequest) -> Option<VoterProbe> {
-    let id = VoterProbe::requested_voter(request)?;
-    let config = broker.configs.node();
-    let quorum = broker.quorum.status();
-    let listener = config.listeners().controller_names().first()?;
-    let voter = quorum.voters.iter().find(|voter| voter.key.id == id)?;
-    let address = voter.endpoints.iter().find(|endpoint| endpoint.listener == *listener)?;
-    Some(VoterProbe {
-        endpoint: Endpoint::new(&address.host, address.port),
-        config: ConnectionConfig {
-            client_id: "klamm-voter-probe".to_owned(),
-            security: broker.security.client(listener),
-            ..ConnectionConfig::default()
-        },
-    })
-}
-
-fn load_report(broker: &Broker, replicas: &ReplicaManager, query: LoadQuery) -> LoadReport {
-    LoadReport {
-        produce_p99: broker.metrics.commit_latency.recent_p99(broker.io.clock.monotonic()),
-        traffic: match query {
-            LoadQuery::Latency => Vec::new(),
-            LoadQuery::LatencyAndTraffic => replicas.client_bytes_by_partition(),
-        },
-    }
-}
-
-fn storage_report(broker: &Broker, replicas: &ReplicaManager) -> StorageReport {
-    let strays = replicas.stray_usage().into_iter().map(|usage| {
-        let directories = usage.directories as u64;
-        let bytes = usage.bytes;
-        (absolute(broker, &usage.log_dir), StrayData { directories, bytes })
-    });
-    StorageReport {
-        remote_problems: replicas.remote_tier().map(|tier| tier.problems()).unwrap_or_default(),
-        corrupt_segments: replicas.corrupt_segment_count() as u64,
-        strays: strays.collect(),
+        if describes_log_dirs {
+            let io = broker.io.clone();
+            // Querying file system usage may block.
+            response.results = io
+                .disk_threads
+                .run(move || describe_all(&broker, &replicas, &request))
+                .await;
+            for result in &mut response.results {
+                result.is_cordoned &= supports_cordons;
+            }
+        }
+        response
     }
 }
 
@@ -223,7 +57,7 @@ fn describe_all(
     broker: &Broker,
     replicas: &ReplicaManager,
     request: &DescribeLogDirsRequest,
-) -> DescribeLogDirsResponse {
+) -> Vec<DescribeLogDirsResult> {
     let requested: Option<BTreeSet<TopicPartition>> = request.topics.as_ref().map(|topics| {
         let partitions = topics.iter().flat_map(|topic| {
             topic
@@ -249,12 +83,9 @@ fn describe_all(
     };
     let usable = replicas.directories().iter().map(describe);
     let unusable = replicas.unusable_directories().iter();
-    DescribeLogDirsResponse {
-        results: usable
-            .chain(unusable.map(|path| offline_result(broker, path)))
-            .collect(),
-        ..Default::default()
-    }
+    usable
+        .chain(unusable.map(|path| offline_result(broker, path)))
+        .collect()
 }
 
 fn describe_directory<'a>(
@@ -322,7 +153,7 @@ fn offline_result(broker: &Broker, path: &Path) -> DescribeLogDirsResult {
     }
 }
 
-fn absolute(broker: &Broker, path: &Path) -> String {
+pub(super) fn absolute(broker: &Broker, path: &Path) -> String {
     broker.io.disk.absolute(path).display().to_string()
 }
 

@@ -24,6 +24,7 @@ pub(crate) mod alter_replica_log_dirs;
 pub(crate) mod api_versions;
 pub(crate) mod begin_quorum_epoch;
 pub(crate) mod broker_heartbeat;
+mod broker_query;
 pub(crate) mod consumer_group_describe;
 pub(crate) mod consumer_group_heartbeat;
 mod current_leader;

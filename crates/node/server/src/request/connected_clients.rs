@@ -1,49 +1,18 @@
 //! The clients that are connected to a broker, for the console. No Kafka API lists them.
 //!
 //! Only a broker with a console tracks its clients. Each open connection has one entry, so the connection limits also limit
-//! this table. A console requests the list with a tagged field of DescribeLogDirs, like the broker's activity.
+//! this table.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use bytes::Bytes;
-use klamm_client::requests;
+use klamm_channels::{ClientList, ClientSummary};
 use klamm_protocol::ApiKey;
-use klamm_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
-use klamm_protocol::private_tags::CONNECTED_CLIENTS_TAG;
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 
 use super::client::{Client, ConnectionId};
-
-/// The clients of one broker.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct ClientList {
-    /// The clients with the most requests, busiest first.
-    pub clients: Vec<ClientSummary>,
-    /// The number of clients, including those that are not listed.
-    pub total: usize,
-}
-
-/// The open connections that share a client ID, principal, address and listener. The counts cover their whole lifetime.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(default)]
-pub struct ClientSummary {
-    pub client_id: String,
-    pub principal: String,
-    pub address: String,
-    pub listener: String,
-    /// The name and version of the client library (KIP-511), or an empty string if the client did not send them.
-    pub software: String,
-    pub connections: u64,
-    pub requests: u64,
-    pub produce_requests: u64,
-    pub fetch_requests: u64,
-    pub request_bytes: u64,
-}
 
 /// The table of a broker's open connections. Clones share the table.
 #[derive(Clone, Debug, Default)]
@@ -67,30 +36,6 @@ struct ConnectionUsage {
     request_bytes: AtomicU64,
 }
 
-impl ClientList {
-    /// Builds a DescribeLogDirs request for the broker's clients that names no partitions.
-    pub fn request() -> DescribeLogDirsRequest {
-        requests::tagged_query(CONNECTED_CLIENTS_TAG, Bytes::new())
-    }
-
-    /// Extracts the clients. Returns `None` if the broker is Apache Kafka or has no console, or if the requester lacks
-    /// ClusterAction.
-    pub fn from_response(response: &DescribeLogDirsResponse) -> Option<Self> {
-        let (_, json) = response
-            .unknown_tagged_fields
-            .iter()
-            .find(|(tag, _)| *tag == CONNECTED_CLIENTS_TAG)?;
-        serde_json::from_slice(json).ok()
-    }
-
-    pub(crate) fn is_requested(request: &DescribeLogDirsRequest) -> bool {
-        request
-            .unknown_tagged_fields
-            .iter()
-            .any(|(tag, _)| *tag == CONNECTED_CLIENTS_TAG)
-    }
-}
-
 impl ConnectedClients {
     /// Adds a new connection to the table.
     pub(crate) fn register(&self, client: &Client) -> Arc<ConnectionEntry> {
@@ -109,12 +54,7 @@ impl ConnectedClients {
         })
     }
 
-    /// Encodes the clients as the tagged field of a DescribeLogDirs response.
-    pub(crate) fn to_tagged_field(&self) -> Option<(u32, Bytes)> {
-        Some((CONNECTED_CLIENTS_TAG, serde_json::to_vec(&self.list()).ok()?.into()))
-    }
-
-    fn list(&self) -> ClientList {
+    pub(crate) fn list(&self) -> ClientList {
         // Copy the entries first, because network threads need the lock to accept and close connections.
         let connections: Vec<Arc<ConnectionUsage>> = self.0.lock().values().cloned().collect();
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);

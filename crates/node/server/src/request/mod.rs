@@ -23,7 +23,6 @@ mod token_access;
 pub(crate) use call::{Call, IncomingRequest, Origin, OwnedCall};
 pub(crate) use client::{Client, ClientSoftware, ConnectionEnd, ConnectionId};
 pub(crate) use connected_clients::ConnectedClients;
-pub use connected_clients::{ClientList, ClientSummary};
 pub(crate) use duplicates::{keep_first_two, keep_last_records, keep_last_requests, merge_by_key};
 pub(crate) use error::{RequestError, loggable_client_id};
 pub(crate) use failure_log::{FailureLog, Repetition};

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use klamm_channels::{ClientReport, GroupTelemetry, ReportedValue};
 use klamm_io::Monotonic;
 use klamm_io::metrics::{Labels, Sample};
 use klamm_types::Uuid;
@@ -15,7 +16,6 @@ use super::client::{ConnectionWatch, TelemetryClient};
 use super::pacing::Pacing;
 use super::series::{self, Push, SERIES_PER_INSTANCE_MAX, Series};
 use super::subscriptions::Subscription;
-use super::{ClientReport, GroupTelemetry, ReportedValue};
 use crate::metrics;
 
 pub(super) struct Instances {

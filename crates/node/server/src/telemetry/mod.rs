@@ -9,7 +9,6 @@
 //! | `pacing` | Kafka's rules for the timing of an instance's requests |
 //! | `otlp` | decoding a push |
 //! | `series` | the labels and values of one instance |
-//! | `report` | the query with which the console reads the values of a group |
 //!
 //! Any client may push, so everything that it sends is limited in size and number. Its text appears only in label values,
 //! never in the name of a metric or a label. All state is in memory, and a restarted broker starts counters at zero.
@@ -18,12 +17,12 @@ mod client;
 mod instances;
 mod otlp;
 mod pacing;
-mod report;
 mod series;
 mod subscriptions;
 
 use std::sync::Arc;
 
+use klamm_channels::{GroupTelemetry, TelemetryQuery};
 use klamm_config::{NodeConfig, keys};
 use klamm_io::metrics::{Collect, Sample};
 use klamm_io::{Io, LogRateLimiter};
@@ -41,7 +40,6 @@ use self::series::Push;
 use self::subscriptions::{Subscription, Subscriptions};
 
 pub(crate) use client::TelemetryClient;
-pub use report::{ClientReport, GroupTelemetry, ReportedValue, TelemetryQuery};
 pub(crate) use series::label_value;
 
 /// The client telemetry of one broker.
