@@ -7,7 +7,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use klamm_testkit::wait_while;
+use klamm_testkit::retry;
 use serde_json::json;
 
 use crate::case::CaseContext;
@@ -92,18 +92,15 @@ pub(crate) fn check_kafka_leader(context: &CaseContext<'_>) -> Result<()> {
 fn register(port: u16, name: &str, expected: &str) -> Result<()> {
     let target = format!("POST /subjects/{name}/versions");
     let body = json!({"schema": format!("\"{name}\"")}).to_string();
-    wait_for_response(port, &target, &body, expected)
+    wait_for_response(port, &target, &body, expected).map(drop)
 }
 
-pub(crate) fn wait_for_response(port: u16, target: &str, body: &str, expected: &str) -> Result<()> {
-    wait_while(TIMEOUT, Duration::from_millis(200), || {
-        Ok(check_response(port, target, body, expected)
-            .err()
-            .map(|error| error.to_string()))
-    })
+/// Returns the first response that contains `expected`, with its headers.
+pub(crate) fn wait_for_response(port: u16, target: &str, body: &str, expected: &str) -> Result<String> {
+    retry(TIMEOUT, || check_response(port, target, body, expected))
 }
 
-fn check_response(port: u16, target: &str, body: &str, expected: &str) -> Result<()> {
+fn check_response(port: u16, target: &str, body: &str, expected: &str) -> Result<String> {
     let mut stream = TcpStream::connect(("127.0.0.1", port))?;
     stream.set_read_timeout(Some(TIMEOUT))?;
     let headers = "Host: localhost\r\nConnection: close\r\nContent-Type: application/json";
@@ -118,7 +115,7 @@ fn check_response(port: u16, target: &str, body: &str, expected: &str) -> Result
         response.contains(expected),
         "{target}: expected {expected} in {response}"
     );
-    Ok(())
+    Ok(response)
 }
 
 const TIMEOUT: Duration = Duration::from_secs(30);

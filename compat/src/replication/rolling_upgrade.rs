@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use klamm_builders::batches;
 use klamm_testkit::retry;
 use klamm_types::Timestamp;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::cluster::{self, ReplicatedCluster};
 use super::load::{Load, Workload};
@@ -53,8 +53,8 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
     let creation = format!("mirror create main --source {}", source.address());
     tool(&previous_klamm::binary(), &cluster, &creation).run_checked()?;
     extend_mirror(&source, &mut cluster)?;
-    let mut schema_count = 1;
-    extend_registry(registry_ports[0], &registry_ports, schema_count)?;
+    let mut schema_ids = Vec::new();
+    extend_registry(registry_ports[0], &registry_ports, &mut schema_ids)?;
     let mut load = Load::start(&cluster, TOPIC, Workload::LowRate, context.directory)?;
     for (direction, binary) in [("upgrade", layout::klamm()), ("downgrade", previous_klamm::binary())] {
         for (index, port) in registry_ports.into_iter().enumerate() {
@@ -69,8 +69,7 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
                 |cluster: &ReplicatedCluster| expect_status(cluster, &format!("--safe-to-stop {other}"), 2);
             replace(&mut cluster, &mut load, &mut state, index, Klamm, &step, expect_unsafe).context(step.clone())?;
             extend_mirror(&source, &mut cluster).context(step.clone())?;
-            schema_count += 1;
-            extend_registry(port, &registry_ports, schema_count).context(step)?;
+            extend_registry(port, &registry_ports, &mut schema_ids).context(step)?;
         }
         // The mirror's commands need the reports of all leaders, which only a tool of the same release can read.
         for line in ["mirror status main --wait", "mirror verify main"] {
@@ -135,19 +134,26 @@ fn tool(binary: &Path, cluster: &ReplicatedCluster, line: &str) -> Program {
     program.arguments(&["--bootstrap-server", &cluster.bootstrap().join(",")])
 }
 
-/// Registers the schema that must get `id` through one node, and checks that every node serves all schemas under their IDs.
-fn extend_registry(writer_port: u16, ports: &[u16], id: u32) -> Result<()> {
-    let schema = json!({"type": "fixed", "name": format!("Schema{id}"), "size": id});
+/// Registers a schema through one node and adds its ID to `ids`. Then checks that every node serves all schemas under their IDs.
+fn extend_registry(writer_port: u16, ports: &[u16], ids: &mut Vec<u64>) -> Result<()> {
+    let number = ids.len() + 1;
+    let schema = json!({"type": "fixed", "name": format!("Schema{number}"), "size": number});
     let body = json!({"schema": schema.to_string()}).to_string();
-    wait_for_response(
+    let response = wait_for_response(
         writer_port,
-        &format!("POST /subjects/s{id}/versions"),
+        &format!("POST /subjects/s{number}/versions"),
         &body,
-        &format!(r#""id":{id}"#),
+        r#""id":"#,
     )?;
+    let (_, body) = response.split_once("\r\n\r\n").context("the response has no body")?;
+    let id = serde_json::from_str::<Value>(body)?["id"]
+        .as_u64()
+        .context("the response has no ID")?;
+    ensure!(!ids.contains(&id), "the schema ID {id} was assigned twice");
+    ids.push(id);
     for &port in ports {
-        for id in 1..=id {
-            wait_for_response(port, &format!("GET /schemas/ids/{id}"), "", &format!("Schema{id}"))?;
+        for (number, id) in (1..).zip(ids.iter()) {
+            wait_for_response(port, &format!("GET /schemas/ids/{id}"), "", &format!("Schema{number}"))?;
         }
     }
     Ok(())
