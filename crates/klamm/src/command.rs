@@ -4,6 +4,7 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use clap::error::ErrorKind;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use klamm_check::CheckOptions;
 use klamm_launcher::container::{self, ContainerStep};
@@ -109,7 +110,8 @@ pub fn run(arguments: &[String]) -> ExitCode {
             // Clap returns help and version output as errors, but the process must exit successfully after printing that
             // output.
             let _ = e.print();
-            return if e.use_stderr() {
+            let is_mistaken_help = e.kind() == ErrorKind::DisplayHelp && !klamm_tools::requests_help(arguments);
+            return if e.use_stderr() || is_mistaken_help {
                 ExitCode::FAILURE
             } else {
                 ExitCode::SUCCESS

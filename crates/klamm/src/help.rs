@@ -30,7 +30,7 @@ Examples:
 
 pub(crate) fn format_tools() -> String {
     let mut text = "Each of Kafka's tools runs as klamm NAME or as kafka-NAME.sh, with Kafka's options:\n\n".to_owned();
-    let tools = TOOLS.iter().filter(|tool| tool.script_name().is_some());
+    let tools = TOOLS.iter().filter(|tool| tool.is_included);
     text.extend(tools.map(|tool| format!("  {:27}{}\n", tool.name, tool.about)));
     text + "\nAll take --profile. Without an address, klamm NAME uses the selected profile, and a script fails.\n"
 }

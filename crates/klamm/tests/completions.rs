@@ -23,6 +23,8 @@ fn bash_completes_tools_subcommands_and_options() {
         ("klamm dev --nod", "--nodes"),
         ("klamm check --boot", "--bootstrap-server"),
         ("klamm status --sa", "--safe-to-stop"),
+        ("klamm mirror promote --compare co", "compacted"),
+        ("klamm acl explain --prin", "--principal"),
         ("klamm export --dr", "--dry-run"),
         ("klamm import --ov", "--overwrite"),
         ("klamm topics --list --bo", "--bootstrap-server"),

@@ -1,7 +1,6 @@
-//! The catalog of tools: all tools that Apache Kafka 4.4 has a script for, some tools that older guides mention, and
-//! Klamm's own tools. Each entry has a description, or names an alternative if Klamm does not include the tool.
+//! The catalog of tools: all tools that Apache Kafka 4.4 has a script for, and some tools that older guides mention. Each
+//! entry has a description, or names an alternative if Klamm does not include the tool.
 
-use crate::balance::Action;
 use crate::failure::{Failure, Outcome};
 use crate::options::Opt;
 use crate::subcommands::Program;
@@ -30,9 +29,9 @@ impl Tool {
         TOOLS.iter().find(|tool| tool.name == name || Some(tool.class) == class)
     }
 
-    /// Returns the name of an included tool's script in `bin`, or `None` for a tool that Apache Kafka does not have.
+    /// Returns the name of the tool's script in `bin`, or `None` if Klamm does not include the tool.
     pub fn script_name(&self) -> Option<String> {
-        (self.is_included && !self.class.is_empty()).then(|| format!("kafka-{}.sh", self.name))
+        self.is_included.then(|| format!("kafka-{}.sh", self.name))
     }
 
     /// Returns a message that explains why the tool is not included and what to use instead.
@@ -48,10 +47,7 @@ impl Tool {
 /// The definition of a tool's command line.
 pub(crate) enum CommandLine {
     Options(&'static [Opt]),
-    Actions(&'static [Opt], &'static [Action]),
     Program(&'static Program),
-    /// The options depend on whether the first argument is `explain`.
-    Acls,
     /// The tool parses its arguments by itself.
     MetadataShell,
 }
@@ -59,7 +55,6 @@ pub(crate) enum CommandLine {
 /// Builds a [`CommandLine`] from the constants of a tool's module.
 macro_rules! command_line {
     (Options, $($module:tt)+) => { CommandLine::Options($($module)+::OPTIONS) };
-    (Actions, $($module:tt)+) => { CommandLine::Actions($($module)+::OPTIONS, $($module)+::ACTIONS) };
     (Program, $($module:tt)+) => { CommandLine::Program(&$($module)+::PROGRAM) };
     ($kind:ident, $($module:tt)+) => { CommandLine::$kind };
 }
@@ -113,15 +108,8 @@ tools! {
         "streams-application-reset", "StreamsResetter", Options(streams_application_reset),
             "Reset a Kafka Streams application to reprocess its input";
         "groups", "GroupsCommand", Options(groups), "List groups of all types";
-        "lag", "", Options(lag), "Show consumer lag in records and in seconds";
-        "status", "", Options(status), "Show the health of the cluster, or wait for it";
-        "balance", "", Actions(balance), "Spread replicas and leaders evenly over the brokers and their disks";
-        "brokers", "", Actions(brokers), "Decommission a broker or a log directory, or put a broker into maintenance";
-        "mirror", "", Actions(mirror), "Copy the topics of another cluster with their offsets, and cut over to them";
-        "export", "", Options(backup::export), "Back up topics, configs, ACLs, quotas and offsets";
-        "import", "", Options(backup::import), "Restore a backup that export wrote";
         "configs", "ConfigCommand", Options(configs), "Describe and alter configurations";
-        "acls", "AclCommand", Acls(acls), "Add, remove and list ACLs, and explain authorization decisions";
+        "acls", "AclCommand", Options(acls), "Add, remove and list ACLs";
         "delegation-tokens", "DelegationTokenCommand", Options(delegation_tokens),
             "Create, renew, expire and describe delegation tokens";
         "get-offsets", "GetOffsetShell", Options(get_offsets), "Print the offsets of partitions";

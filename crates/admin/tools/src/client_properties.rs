@@ -7,38 +7,26 @@ use klamm_config::{Properties, check_client_properties};
 use klamm_config_loader::LocalSource;
 use klamm_io::Io;
 
+use crate::client_keys;
 use crate::failure::Failure;
 use crate::properties::set_default;
 use crate::terminal::Terminal;
-use crate::{admin, client_keys};
 
 /// Returns the properties with their `${provider:…}` variables resolved. Call this function once, after the properties from
 /// the file and from the command line have been merged. Warnings go to the process's standard error.
 pub(crate) fn prepare(terminal: &Terminal<'_>, properties: &Properties) -> Result<Properties, Failure> {
-    let mut resolved = resolve(&terminal.io, &with_profile(terminal, properties))?;
+    let resolved = resolve(&terminal.io, &with_profile(terminal, properties))?;
     let warnings = check_client_properties(&resolved).map_err(|error| Failure::message(error.to_string()))?;
     warn(&client_keys::warnings(&resolved));
     warn(&warnings);
-    if terminal.target.as_ref().is_some_and(|target| target.fails_fast) {
-        admin::fail_fast(&mut resolved);
-    }
     Ok(resolved)
 }
 
 /// Adds the properties of the tool's profile, unless the tool has set them.
-pub(crate) fn with_profile(terminal: &Terminal<'_>, properties: &Properties) -> Properties {
-    let mut merged = with_overrides(terminal, properties);
+fn with_profile(terminal: &Terminal<'_>, properties: &Properties) -> Properties {
+    let mut merged = properties.clone();
     for property in terminal.target.iter().flat_map(|target| target.properties.iter()) {
         set_default(&mut merged, &property.key, &property.value);
-    }
-    merged
-}
-
-/// Applies the tool's `-X` options.
-pub(crate) fn with_overrides(terminal: &Terminal<'_>, properties: &Properties) -> Properties {
-    let mut merged = properties.clone();
-    if let Some(target) = &terminal.target {
-        merged.extend(&target.overrides);
     }
     merged
 }

@@ -14,8 +14,6 @@ pub(crate) type Outcome = Result<(), Failure>;
 pub(crate) enum Failure {
     /// An invalid command line. The message and the option table go to standard error.
     Usage(String),
-    /// One of Klamm's own commands must print its help, which starts with this description.
-    Help(String),
     /// An error whose message goes to standard error.
     Message(String),
     /// The command line uses an option from an older Kafka version. The message names the option that replaces it.
@@ -88,7 +86,7 @@ impl From<io::Error> for Failure {
 impl std::fmt::Display for Failure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Usage(text) | Self::Help(text) | Self::Message(text) | Self::Replaced(text) => f.write_str(text),
+            Self::Usage(text) | Self::Message(text) | Self::Replaced(text) => f.write_str(text),
             Self::Reported | Self::Done | Self::Exit(_) => Ok(()),
             Self::Client(error) => error.fmt(f),
             Self::Io(error) => error.fmt(f),

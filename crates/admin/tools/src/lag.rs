@@ -6,63 +6,58 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_client::{Admin, ClientError, EndpointKind, GroupPosition, UnreadRecords, fetch_group_positions};
+use klamm_client::{Admin, ClientError, GroupPosition, UnreadRecords, fetch_group_positions};
 use klamm_io::time;
 use klamm_types::{ErrorCode, TopicPartition};
 use serde_json::{Value, json};
 
+use crate::connection::ConnectionArgs;
 use crate::failure::{Failure, Outcome};
-use crate::java;
-use crate::json_output::{self, JSON};
-use crate::options::{Opt, Options, flag, text};
-use crate::properties;
 use crate::terminal::{Terminal, format_table, printable};
-use crate::{admin, common_options};
+use crate::{admin, java, json_output};
 
-pub(crate) const OPTIONS: &[Opt] = &[
-    text(
-        "bootstrap-server",
-        "HOST1:PORT1,...",
-        "The brokers to connect to. (default: the selected profile, or localhost:9092)",
-    ),
-    common_options::COMMAND_CONFIG,
-    text("group", "group", "Show only this group. Can be repeated."),
-    flag("watch", "Refresh every two seconds until Ctrl-C."),
-    JSON,
-];
+#[derive(clap::Args)]
+pub(crate) struct LagArgs {
+    /// Show only these groups [default: all]
+    #[arg(value_name = "GROUP")]
+    groups: Vec<String>,
+    /// Show only this group; can be repeated
+    #[arg(long, value_name = "GROUP")]
+    group: Vec<String>,
+    /// Refresh every two seconds until Ctrl-C
+    #[arg(long)]
+    watch: bool,
+    /// Print the lag as JSON
+    #[arg(long)]
+    json: bool,
+}
 
-const ABOUT: &str = "Shows consumer lag in records and in seconds.";
-
-pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome {
-    let options = Options::parse_own(OPTIONS, args)?;
-    options.handle_help_and_version(ABOUT, terminal)?;
-    let properties = properties::from_option(&options, "command-config", terminal)?;
-    let servers = options.value("bootstrap-server")?.unwrap_or_default();
-    let admin = admin::connect(terminal, servers, EndpointKind::Brokers, &properties)?;
-    let operands = options.operands().iter().map(String::as_str);
-    let groups: BTreeSet<&str> = options.values("group").chain(operands).collect();
+pub(crate) async fn run(args: &LagArgs, connection: &ConnectionArgs, terminal: &mut Terminal<'_>) -> Outcome {
+    let target = connection.resolve(terminal)?;
+    let properties = target.prepare_properties(args.watch, terminal)?;
+    let admin = Admin::new(admin::broker_client(&terminal.io, &target.servers, &properties)?);
+    let groups: BTreeSet<&str> = args.group.iter().chain(&args.groups).map(String::as_str).collect();
     let mut signals = terminal.listen_for_signals()?;
     loop {
         let lags = signals
             .run_until_signal(async { Ok(fetch_lags(&admin, &groups).await?) })
             .await?;
-        let is_json = options.has("json");
-        if options.has("watch") && terminal.is_interactive && !is_json {
+        if args.watch && terminal.is_interactive && !args.json {
             // Clears the screen.
             write!(terminal.out, "\x1b[2J\x1b[H")?;
         }
-        if is_json {
+        if args.json {
             json_output::print_list("lags", lags.iter().map(Lag::to_json), terminal)?;
         } else {
             print(&lags, terminal)?;
         }
         warn_if_negative(&lags, terminal)?;
         let missing = missing_lag_message(&lags, &groups);
-        if !options.has("watch") {
+        if !args.watch {
             return missing.map_or(Ok(()), |missing| Err(Failure::message(missing)));
         }
         match missing {
-            Some(missing) if is_json => terminal.error_line(missing)?,
+            Some(missing) if args.json => terminal.error_line(missing)?,
             Some(missing) => terminal.line(missing)?,
             None => {}
         }

@@ -1,5 +1,5 @@
 //! The command-line tools, one module per Kafka tool, named without `kafka-` and `.sh`.
-//! `verbs` has the short commands, and `connection` selects the cluster for both kinds.
+//! `verbs` parses Klamm's own commands, and `connection` selects the cluster for both kinds.
 //!
 //! Options, output, exit codes and the choice of stream match Kafka's, because scripts depend on them. A tool writes to
 //! a [`Terminal`] instead of the process's streams; only the notice about an unresponsive cluster bypasses it. All
@@ -60,7 +60,6 @@ mod mirror;
 mod offset_deletion;
 mod offset_reset;
 mod options;
-mod own_command;
 mod producer_config;
 mod producer_perf_test;
 mod progress;
@@ -97,6 +96,7 @@ mod topic_scan;
 mod topics;
 mod transaction_admin;
 mod transactions;
+mod value_parsers;
 mod verbs;
 mod verifiable_consumer;
 mod verifiable_producer;
@@ -109,4 +109,4 @@ pub use run::{execute, run};
 pub use status::{ClusterProbe, ClusterSettings};
 pub use syntax::{OptionSyntax, Syntax};
 pub use terminal::Terminal;
-pub use verbs::{is_verb, verb_commands};
+pub use verbs::{is_verb, requests_help, verb_commands};

@@ -2,8 +2,7 @@
 //!
 //! Accepts `--name value`, `--name=value` and, as jopt does, `-name`. Abbreviations are not accepted, because Kafka
 //! disables them. An option that takes a value consumes the next argument, whatever it looks like. Help is a two-column
-//! table on standard error. Klamm's own commands with such options accept the same syntax, but their help and errors are in
-//! the style of [`crate::own_command`].
+//! table on standard error.
 
 use std::fmt::Write as _;
 
@@ -69,10 +68,7 @@ const fn option(name: &'static str, value_kind: ValueKind, help: &'static str) -
 pub(crate) struct Options {
     table: &'static [Opt],
     given: Vec<(&'static str, Option<String>)>,
-    arguments: Vec<String>,
     is_empty: bool,
-    /// Whether the command is one of Klamm's own.
-    is_own: bool,
 }
 
 /// Options that older guides mention, with advice on what to use instead.
@@ -91,30 +87,18 @@ pub(crate) const VERSION: Opt = flag("version", "Print the Kafka version that th
 impl Options {
     /// Parses `args` according to `table`. Error messages match jopt's.
     pub(crate) fn parse(table: &'static [Opt], args: &[String]) -> Result<Self, Failure> {
-        Self::parse_in_style(table, args, false)
-    }
-
-    /// Like [`Options::parse`], for a command that Kafka does not have.
-    pub(crate) fn parse_own(table: &'static [Opt], args: &[String]) -> Result<Self, Failure> {
-        Self::parse_in_style(table, args, true)
-    }
-
-    fn parse_in_style(table: &'static [Opt], args: &[String], is_own: bool) -> Result<Self, Failure> {
         let mut options = Self {
             table,
             given: Vec::new(),
-            arguments: Vec::new(),
             is_empty: args.is_empty(),
-            is_own,
         };
         let mut rest = args.iter().peekable();
         while let Some(arg) = rest.next() {
             if arg == "--" {
-                options.arguments.extend(rest.by_ref().cloned());
                 break;
             }
+            // Kafka's tools ignore a word that is neither an option nor its value.
             let Some(name) = option_text(arg) else {
-                options.arguments.push(arg.clone());
                 continue;
             };
             let (name, attached) = match name.split_once('=') {
@@ -129,7 +113,6 @@ impl Options {
                 (ValueKind::OptionalLong, None) => rest.next_if(|next| next.parse::<i64>().is_ok()).cloned(),
                 (_, None) => match rest.next() {
                     Some(value) => Some(value.clone()),
-                    None if is_own => bail_usage!("a value is required for '--{name}' but none was supplied"),
                     None => bail!("Option {name} requires an argument"),
                 },
             };
@@ -147,9 +130,6 @@ impl Options {
     }
 
     fn find_option(&self, arg: &str, name: &str) -> Result<Opt, Failure> {
-        if self.is_own && arg == "-h" {
-            return Ok(HELP);
-        }
         let known = self.table.iter().chain([&HELP, &VERSION]).find(|o| o.name == name);
         known.copied().ok_or_else(|| {
             if let Some((_, advice)) = REMOVED_OPTIONS.iter().find(|(old, _)| *old == name) {
@@ -164,14 +144,6 @@ impl Options {
             };
             let names = self.table.iter().chain([&HELP, &VERSION]).map(|option| option.name);
             let similar = suggestion::closest(name, names);
-            if self.is_own {
-                let tip = similar.map(|name| format!("\n\n  tip: a similar argument exists: '--{name}'"));
-                let option = arg.split('=').next().unwrap_or_default();
-                return Failure::Usage(format!(
-                    "unexpected argument '{option}' found{}",
-                    tip.unwrap_or_default()
-                ));
-            }
             let hint = similar
                 .map(|name| format!("\nDid you mean --{name}?"))
                 .unwrap_or_default();
@@ -183,8 +155,7 @@ impl Options {
     /// code 1), then `--version`.
     pub(crate) fn handle_help_and_version(&self, about: &str, terminal: &mut Terminal<'_>) -> Outcome {
         if self.is_empty || self.has("help") {
-            let show = if self.is_own { Failure::Help } else { Failure::Usage };
-            return Err(show(about.to_owned()));
+            return Err(Failure::usage(about));
         }
         if self.has("version") {
             terminal.line(KAFKA_VERSION)?;
@@ -217,7 +188,6 @@ impl Options {
         let first = values.next();
         match values.next() {
             None => Ok(first),
-            Some(_) if self.is_own => bail_usage!("the argument '--{name}' cannot be used multiple times"),
             Some(_) => Err(failure!(
                 "Found multiple arguments for option {name}, but you asked for only one"
             )),
@@ -234,12 +204,10 @@ impl Options {
 
     /// Parses an option's value as a number, with jopt's error message.
     pub(crate) fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, Failure> {
-        let parse = |value: &str| match value.parse() {
-            Ok(number) => Ok(number),
-            Err(_) if self.is_own => {
-                bail_usage!("invalid value '{value}' for '--{name}': expected a whole number in its range")
-            }
-            Err(_) => bail!("Cannot parse argument '{value}' of option {name}"),
+        let parse = |value: &str| {
+            value
+                .parse()
+                .map_err(|_| failure!("Cannot parse argument '{value}' of option {name}"))
         };
         self.value(name)?.map(parse).transpose()
     }
@@ -249,15 +217,9 @@ impl Options {
         self.given.iter().map(|(name, _)| *name)
     }
 
-    /// Returns the arguments that are neither options nor their values.
-    pub(crate) fn operands(&self) -> &[String] {
-        &self.arguments
-    }
-
     pub(crate) fn require(&self, names: &[&str]) -> Outcome {
         match names.iter().find(|name| !self.has(name)) {
             None => Ok(()),
-            Some(name) if self.is_own => bail_usage!("the required argument '--{name}' was not provided"),
             Some(name) => Err(Failure::usage(format!("Missing required argument \"[{name}]\""))),
         }
     }
@@ -296,7 +258,6 @@ impl Options {
         }
         match others.iter().find(|other| self.has(other)) {
             None => Ok(()),
-            Some(other) if self.is_own => bail_usage!("the argument '--{used}' cannot be used with '--{other}'"),
             Some(other) => Err(Failure::usage(format!(
                 "Option \"[{used}]\" can't be used with option \"[{other}]\""
             ))),
@@ -426,7 +387,6 @@ mod tests {
             options.given_names().collect::<Vec<_>>(),
             ["topic", "list", "partitions", "decoder", "list"]
         );
-        assert_eq!(options.arguments, ["stray"]);
         assert_eq!(parse("--decoder x").unwrap().value("decoder").unwrap(), Some("x"));
     }
 

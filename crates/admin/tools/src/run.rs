@@ -10,9 +10,8 @@ use crate::catalog::{CommandLine, command_line_of, dispatch};
 use crate::connection::tool_arguments::supply_cluster;
 use crate::failure::Failure;
 use crate::options::{Opt, help_table};
-use crate::own_command::OwnCommand;
 use crate::terminal::Terminal;
-use crate::{acls, java, verbs};
+use crate::{java, verbs};
 
 /// Runs a tool on the process's own streams.
 pub fn run(tool: &str, args: &[String]) -> ExitCode {
@@ -62,17 +61,9 @@ async fn execute_and_report(tool: &str, args: &[String], terminal: &mut Terminal
         Ok(args) => args,
         Err(failure) => return report_failure(&failure, &[], terminal),
     };
-    let own_command = OwnCommand::find(tool, args);
-    if own_command.as_ref().is_some_and(|command| !command.waits(args)) {
-        terminal.target.get_or_insert_default().fails_fast = true;
-    }
-    let outcome = match (dispatch(tool, args, terminal).await, own_command) {
-        (Err(failure), Some(command)) => command.present(failure, args, terminal),
-        (outcome, _) => outcome,
-    };
+    let outcome = dispatch(tool, args, terminal).await;
     let table: &[Opt] = match command_line_of(tool) {
         Some(CommandLine::Options(table)) => table,
-        Some(CommandLine::Acls) => acls::options(args),
         _ => &[],
     };
     outcome.map_or_else(|failure| report_failure(&failure, table, terminal), |()| 0)

@@ -1,7 +1,5 @@
 //! Describes the options and subcommands of each tool independently of its parser, for shell completion.
 
-use crate::acls;
-use crate::balance::Action;
 use crate::catalog::{CommandLine, command_line_of};
 use crate::options::{HELP, Opt, VERSION, ValueKind};
 use crate::subcommands::{Arg, Program, ValueCount, switch, valued};
@@ -28,19 +26,11 @@ impl Syntax {
     /// Returns the syntax of a tool, or `None` if Klamm does not include the tool.
     pub fn of_tool(name: &str) -> Option<Self> {
         Some(match command_line_of(name)? {
-            CommandLine::Acls => {
-                let explain = Self::from_options(acls::options(&["explain".to_owned()]));
-                Self {
-                    subcommands: vec![("explain", "Show which ACL allows or denies an operation", explain)],
-                    ..Self::from_options(acls::options(&[]))
-                }
-            }
             CommandLine::MetadataShell => Self::from_args(&[
                 valued("--snapshot", "The snapshot file to read."),
                 valued("--directory", "The metadata log directory to read."),
             ]),
             CommandLine::Options(table) => Self::from_options(table),
-            CommandLine::Actions(table, actions) => Self::from_actions(table, actions),
             CommandLine::Program(program) => Self::from_program(program),
         })
     }
@@ -61,21 +51,6 @@ impl Syntax {
         Self {
             options: options.collect(),
             subcommands: Vec::new(),
-        }
-    }
-
-    fn from_actions(table: &[Opt], actions: &[Action]) -> Self {
-        let subcommands = actions.iter().map(|action| {
-            let options: Vec<Opt> = table
-                .iter()
-                .copied()
-                .filter(|option| action.accepts(option.name))
-                .collect();
-            (action.name, action.about, Self::from_options(&options))
-        });
-        Self {
-            subcommands: subcommands.collect(),
-            ..Self::from_options(&[])
         }
     }
 

@@ -201,7 +201,7 @@ fn existing_values_are_replaced_only_on_request() {
         ];
         import(&cluster, "--overwrite --only broker-configs,quotas", 0, &lines).await;
         import(&cluster, "--topic b", 1, &["the file has no topic b"]).await;
-        import(&cluster, "--only acl", 1, &["--only has no section 'acl'"]).await;
+        import(&cluster, "--only acl", 1, &["invalid value 'acl' for '--only"]).await;
     });
 }
 

@@ -86,7 +86,7 @@ fn a_healthy_cluster_is_reported_as_text_and_as_json() {
             closed.code == 1 && closed.err.contains("connection to n1:1 failed"),
             "{closed:?}"
         );
-        check(&cluster, "--timeout 5", 1, &["--timeout requires --wait-healthy"]).await;
+        check(&cluster, "--timeout 5", 1, &["were not provided:\n  --wait-healthy"]).await;
         check(&cluster, "--safe-to-stop one", 1, &["invalid value 'one'"]).await;
     });
 }

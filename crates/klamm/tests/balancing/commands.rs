@@ -114,18 +114,12 @@ fn mistakes_in_the_command_line_are_explained() {
         tools.write("/broken.json", "{");
         tools.write("/misspelled.json", r#"{"version":1,"partitons":[]}"#);
         for (line, message) in [
-            ("balance aply", "Did you mean apply?"),
+            ("balance aply", "a similar subcommand exists: 'apply'"),
             ("balance plan extra", "unexpected argument 'extra'"),
-            (
-                "balance status --throttle 5000",
-                "--throttle cannot be used with status",
-            ),
-            ("balance apply --throttle 0", "--throttle must be a number from 1000"),
-            (
-                "balance apply --disk-limit 101",
-                "--disk-limit must be a number from 10 to 100",
-            ),
-            ("balance plan --goals speed", "'speed' is not a goal."),
+            ("balance status --throttle 5000", "unexpected argument '--throttle'"),
+            ("balance apply --throttle 0", "0 is not in 1000.."),
+            ("balance apply --disk-limit 101", "101 is not in 10..=100"),
+            ("balance plan --goals speed", "[possible values: capacity, "),
             ("balance plan --broker 9", "Broker 9 is not registered."),
             (
                 "balance apply --reassignment-json-file /missing.json",
@@ -136,8 +130,8 @@ fn mistakes_in_the_command_line_are_explained() {
                 "balance apply --reassignment-json-file /misspelled.json",
                 "has no \"partitions\" list",
             ),
-            ("brokers decommission", "Specify the broker's ID"),
-            ("brokers decommission one", "'one' is not a broker ID."),
+            ("brokers decommission", "were not provided:\n  <ID>..."),
+            ("brokers decommission one", "invalid value 'one' for '<ID>...'"),
             (
                 "brokers decommission 1 --log-dir /other",
                 "Broker 1 has no log directory /other. It has /log.",

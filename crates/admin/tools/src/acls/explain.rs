@@ -1,88 +1,84 @@
-//! `acls explain`: shows which ACL allows or denies an operation for a principal. It fetches the cluster's ACLs and
+//! `klamm acl explain`: shows which ACL allows or denies an operation for a principal. It fetches the cluster's ACLs and
 //! evaluates them as a broker does. Clients cannot see the brokers' static configuration, so the output mentions any static
 //! setting that could change the result.
 
 use klamm_authorizer::{
     Acl, AclFilter, Acls, Authorizer, CLUSTER_NAME, Operation, ResourceType, Rule, Subject, WILDCARD,
 };
+use klamm_client::Admin;
 use klamm_types::Uuid;
 
-use super::requested::{RESOURCE_OPTIONS, parse_principal};
-use super::{Entry, Pattern, connect, describe};
-use crate::failure::{Failure, Outcome, bail_usage};
-use crate::options::{Opt, Options, flag, optional_text, text};
+use super::requested::parse_principal;
+use super::{Entry, Pattern, describe};
+use crate::failure::{Failure, Outcome, failure};
 use crate::terminal::Terminal;
 
-pub(super) const OPTIONS: &[Opt] = &[
-    text("bootstrap-server", "server to connect to", "The brokers to connect to."),
-    text(
-        "bootstrap-controller",
-        "controller to connect to",
-        "The controllers to connect to, instead of brokers.",
-    ),
-    optional_text("command-config", "A properties file for the admin client."),
-    text(
-        "principal",
-        "principal",
-        "REQUIRED: The principal to check, as User:name.",
-    ),
-    text(
-        "operation",
-        "operation",
-        "REQUIRED: The operation to check, such as Write.",
-    ),
-    text(
-        "host",
-        "address",
-        "The client's IP address. Without it, ACLs for specific hosts or ranges are ignored.",
-    ),
-    text("topic", "topic", "The topic to check."),
-    text("group", "group", "The group to check."),
-    text("transactional-id", "transactional-id", "The transactional ID to check."),
-    text("delegation-token", "delegation-token", "The delegation token to check."),
-    text("user-principal", "user-principal", "The user resource to check."),
-    flag("cluster", "Check the cluster resource."),
-];
+// The argument `json` hides the global option of `klamm acl`, which this action rejects.
+#[derive(clap::Args)]
+#[command(arg = clap::arg!(--json).hide(true))]
+pub(crate) struct ExplainArgs {
+    /// The principal to check, such as User:alice
+    #[arg(long, value_parser = |text: &str| parse_principal(text).map_err(|failure| failure.to_string()))]
+    principal: String,
+    /// The operation to check, such as Write
+    #[arg(long)]
+    operation: String,
+    #[command(flatten)]
+    resource: ResourceArgs,
+    /// The client's IP address; without it, ACLs for specific hosts or ranges are ignored
+    #[arg(long, value_name = "ADDRESS")]
+    host: Option<String>,
+    /// Connect to these controllers instead of brokers
+    #[arg(long, value_name = "HOST:PORT,...", conflicts_with = "bootstrap_server")]
+    pub(crate) bootstrap_controller: Option<String>,
+}
 
-pub(super) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome {
-    let options = Options::parse_own(OPTIONS, args)?;
-    options.handle_help_and_version("Shows which ACL allows or denies an operation.", terminal)?;
-    options.require(&["principal", "operation"])?;
-    if options.has("bootstrap-server") == options.has("bootstrap-controller") {
-        bail_usage!("One of --bootstrap-server or --bootstrap-controller must be specified");
-    }
-    let principal = parse_principal(options.value("principal")?.unwrap_or_default())?;
-    let (resource_type, name) = parse_resource(&options)?;
-    let operation = options.value("operation")?.unwrap_or_default();
-    let known = Operation::from_title(operation).filter(|known| resource_type.operations().contains(known));
-    let operation = known.ok_or_else(|| {
-        let valid: Vec<&str> = resource_type.operations().iter().map(|valid| valid.name()).collect();
-        Failure::usage(format!(
-            "the resource type {resource_type} only supports operations [{}]",
-            valid.join(", ")
-        ))
-    })?;
-    let admin = connect(&options, terminal)?;
+#[derive(clap::Args)]
+#[group(required = true, multiple = false)]
+struct ResourceArgs {
+    /// The topic to check
+    #[arg(long, value_name = "TOPIC")]
+    topic: Option<String>,
+    /// The group to check
+    #[arg(long, value_name = "GROUP")]
+    group: Option<String>,
+    /// The transactional ID to check
+    #[arg(long, value_name = "ID")]
+    transactional_id: Option<String>,
+    /// The delegation token to check
+    #[arg(long, value_name = "ID")]
+    delegation_token: Option<String>,
+    /// The user resource to check
+    #[arg(long, value_name = "PRINCIPAL")]
+    user_principal: Option<String>,
+    /// Check the cluster resource
+    #[arg(long)]
+    cluster: bool,
+}
+
+pub(crate) async fn run(args: &ExplainArgs, admin: &Admin, terminal: &mut Terminal<'_>) -> Outcome {
+    let (resource_type, name) = args.resource.to_resource();
+    let operation = parse_operation(&args.operation, resource_type)?;
     let type_filter = AclFilter {
         resource_type,
         ..AclFilter::ANY
     };
     let mut acls = Acls::default();
-    for (pattern, entries) in describe(&admin, &type_filter).await? {
+    for (pattern, entries) in describe(admin, &type_filter).await? {
         for entry in entries {
             acls.insert(Uuid::from_u64_pair(0, acls.len() as u64), entry.acl(&pattern));
         }
     }
-    let host = options.value("host")?.unwrap_or(WILDCARD);
+    let host = args.host.as_deref().unwrap_or(WILDCARD);
     let host = host
         .parse()
         .map_or_else(|_| host.to_owned(), klamm_authorizer::java_host_address);
     let subject = Subject {
-        principal: &principal,
+        principal: &args.principal,
         host: &host,
     };
     terminal.line(explain_decision(&acls, &subject, operation, (resource_type, name)))?;
-    if !options.has("host") && depends_on_host(&acls, &subject, operation, (resource_type, name)) {
+    if args.host.is_none() && depends_on_host(&acls, &subject, operation, (resource_type, name)) {
         let note = "ACLs for specific hosts or address ranges were ignored. Specify --host to include them.";
         terminal.line(note)?;
     }
@@ -102,21 +98,32 @@ fn depends_on_host(acls: &Acls, subject: &Subject<'_>, operation: Operation, res
     rule.acl().is_some()
 }
 
-/// Returns the single resource that the options name.
-fn parse_resource(options: &Options) -> Result<(ResourceType, &str), Failure> {
-    let named = RESOURCE_OPTIONS.iter().flat_map(|(option, resource_type)| {
-        let names = options.values(option);
-        names.map(|name| (*resource_type, name))
-    });
-    let cluster = options.has("cluster").then_some((ResourceType::CLUSTER, CLUSTER_NAME));
-    let mut all = named.chain(cluster);
-    match (all.next(), all.next()) {
-        (Some(resource), None) => Ok(resource),
-        _ => Err(Failure::usage(
-            "Exactly one resource must be given: --topic, --group, --transactional-id, --delegation-token, --user-principal or \
-             --cluster",
-        )),
+impl ResourceArgs {
+    fn to_resource(&self) -> (ResourceType, &str) {
+        let named = [
+            (ResourceType::TOPIC, &self.topic),
+            (ResourceType::GROUP, &self.group),
+            (ResourceType::TRANSACTIONAL_ID, &self.transactional_id),
+            (ResourceType::DELEGATION_TOKEN, &self.delegation_token),
+            (ResourceType::USER, &self.user_principal),
+        ];
+        let given = named
+            .into_iter()
+            .find_map(|(kind, name)| Some((kind, name.as_deref()?)));
+        // Clap requires one resource, so it is `--cluster` if none has a name.
+        given.unwrap_or((ResourceType::CLUSTER, CLUSTER_NAME))
     }
+}
+
+fn parse_operation(text: &str, resource_type: ResourceType) -> Result<Operation, Failure> {
+    let known = Operation::from_title(text).filter(|known| resource_type.operations().contains(known));
+    known.ok_or_else(|| {
+        let valid: Vec<String> = resource_type.operations().iter().map(|valid| valid.title()).collect();
+        failure!(
+            "The resource type {resource_type} supports only the operations {}.",
+            valid.join(", ")
+        )
+    })
 }
 
 fn explain_decision(

@@ -1,9 +1,8 @@
-//! `kafka-acls`: adds, removes and lists ACLs. `acls explain`, which Kafka does not have, shows which ACL decides an
-//! operation.
+//! `kafka-acls`: adds, removes and lists ACLs. The module [`explain`] implements the verb `klamm acl explain`.
 //!
 //! Kafka's tool prints resources and entries in an order that varies between runs. Klamm's tool sorts them.
 
-mod explain;
+pub(crate) mod explain;
 mod options;
 mod requested;
 
@@ -17,9 +16,11 @@ use serde_json::{Value, json};
 use crate::admin;
 use crate::failure::{Failure, Outcome};
 use crate::json_output;
-use crate::options::{Opt, Options};
+use crate::options::Options;
 use crate::terminal::Terminal;
 use crate::{java, properties};
+
+pub(crate) use self::options::OPTIONS;
 
 /// A resource pattern, or a filter that can match several patterns.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,25 +41,8 @@ struct Entry {
 
 type AclsByPattern = BTreeMap<Pattern, BTreeSet<Entry>>;
 
-/// Returns whether the command line is for `acls explain`.
-pub(crate) fn is_explanation(args: &[String]) -> bool {
-    args.first().is_some_and(|first| first == "explain")
-}
-
-/// Returns the option table that applies to `args`: either the table of `acls explain` or the table of Kafka's tool.
-pub(crate) fn options(args: &[String]) -> &'static [Opt] {
-    if is_explanation(args) {
-        explain::OPTIONS
-    } else {
-        options::OPTIONS
-    }
-}
-
 pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome {
-    if is_explanation(args) {
-        return explain::run(&args[1..], terminal).await;
-    }
-    let options = Options::parse_with_usage_errors(options::OPTIONS, args)?;
+    let options = Options::parse_with_usage_errors(OPTIONS, args)?;
     options.handle_help_and_version("This tool helps to manage acls on kafka.", terminal)?;
     options::check(&options)?;
     if json_output::is_requested(&options, &["list"])? {

@@ -4,7 +4,7 @@ use crate::failure::{Outcome, bail_usage};
 use crate::json_output::JSON;
 use crate::options::{Opt, Options, flag, optional_text, text};
 
-pub(super) const OPTIONS: &[Opt] = &[
+pub(crate) const OPTIONS: &[Opt] = &[
     text("bootstrap-server", "server to connect to", "The brokers to connect to."),
     text(
         "bootstrap-controller",

@@ -162,7 +162,7 @@ fn check_operations(requested: &AclsByPattern) -> Result<(), Failure> {
 }
 
 /// Options that take names of resources.
-pub(super) const RESOURCE_OPTIONS: &[(&str, ResourceType)] = &[
+const RESOURCE_OPTIONS: &[(&str, ResourceType)] = &[
     ("topic", ResourceType::TOPIC),
     ("group", ResourceType::GROUP),
     ("transactional-id", ResourceType::TRANSACTIONAL_ID),

@@ -13,63 +13,57 @@ use super::file::{Backup, VERSION};
 use super::inventory::{Topics, read_topics};
 use super::schemas;
 use super::section::Section;
-use super::{
-    BOOTSTRAP_SERVER, COMMAND_CONFIG, ONLY, SCHEMA_REGISTRY_URL, STANDARD_STREAM, UNVERIFIED, acls, configs, offsets,
-    quotas, topics,
-};
+use super::{Clients, STANDARD_STREAM, ScopeArgs, acls, configs, offsets, quotas, topics};
+use crate::connection::ConnectionArgs;
 use crate::failure::{Failure, Outcome};
 use crate::java;
-use crate::options::{Opt, Options, flag};
 use crate::registry_locator::RegistryLocator;
 use crate::terminal::{Terminal, printable};
 
-pub(crate) const OPTIONS: &[Opt] = &[
-    BOOTSTRAP_SERVER,
-    COMMAND_CONFIG,
-    SCHEMA_REGISTRY_URL,
-    ONLY,
-    UNVERIFIED,
-    flag("dry-run", "Read the cluster and print the summary, but write no file."),
-];
+#[derive(clap::Args)]
+pub(crate) struct ExportArgs {
+    /// The file to write, or - for standard output
+    #[arg(default_value = STANDARD_STREAM, value_hint = clap::ValueHint::FilePath)]
+    file: String,
+    #[command(flatten)]
+    scope: ScopeArgs,
+    /// Read the cluster and print the summary, but write no file
+    #[arg(long)]
+    dry_run: bool,
+}
 
-const ABOUT: &str =
-    "Writes the topics, schemas, configs, ACLs, quotas and group offsets of a cluster to FILE or standard output.";
-
-pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome {
-    let options = Options::parse_own(OPTIONS, args)?;
-    options.handle_help_and_version(ABOUT, terminal)?;
-    let sections = Section::selected(&options)?;
-    let file = super::file_operand(&options)?.filter(|path| *path != STANDARD_STREAM);
+pub(crate) async fn run(args: &ExportArgs, connection: &ConnectionArgs, terminal: &mut Terminal<'_>) -> Outcome {
+    let file = Some(args.file.as_str()).filter(|path| *path != STANDARD_STREAM);
     let destination = Destination::resolve(&terminal.io, file)?;
-    let (admin, registry) = super::connect(&options, terminal)?;
+    let Clients { cluster, registry } = args.scope.connect(connection, terminal)?;
+    let admin = cluster.map(|(_, admin)| admin);
     let spinner = if terminal.is_interactive {
         ProgressBar::new_spinner()
     } else {
         ProgressBar::hidden()
     };
     spinner.enable_steady_tick(SPINNER_INTERVAL);
-    let backup = read(admin.as_ref(), &registry, &options, &sections, &spinner).await;
+    let backup = read(admin.as_ref(), &registry, &args.scope, &spinner).await;
     spinner.finish_and_clear();
     let backup = backup?;
-    let is_dry_run = options.has("dry-run");
-    if !is_dry_run {
+    if !args.dry_run {
         let json = backup.to_json().map_err(std::io::Error::from)?;
         destination.write(&json, terminal)?;
     }
     super::import::print_not_exported(&backup, terminal)?;
-    let verb = if is_dry_run { "Would export" } else { "Exported" };
+    let verb = if args.dry_run { "Would export" } else { "Exported" };
     Ok(terminal.error_line(format!("{verb} {}.", summarize(&backup)))?)
 }
 
 async fn read(
     admin: Option<&Admin>,
     registry: &RegistryLocator,
-    options: &Options,
-    sections: &BTreeSet<Section>,
+    scope: &ScopeArgs,
     spinner: &ProgressBar,
 ) -> Result<Backup, Failure> {
+    let sections = &scope.sections();
     let mut backup = match admin {
-        Some(admin) => read_cluster(admin, options.has("unverified"), sections, spinner).await?,
+        Some(admin) => read_cluster(admin, scope.unverified, sections, spinner).await?,
         None => Backup {
             version: VERSION,
             ..Backup::default()
@@ -78,7 +72,7 @@ async fn read(
     // The schemas are read last, so that they cover every record from before `exported_at`.
     if sections.contains(&Section::Schemas) {
         spinner.set_message("Reading the schemas");
-        let result = Box::pin(schemas::export(registry, admin, options.has("only"), &mut backup)).await;
+        let result = Box::pin(schemas::export(registry, admin, !scope.only.is_empty(), &mut backup)).await;
         result.map_err(|failure| section_failure(Section::Schemas, &failure.to_string()))?;
     }
     backup.not_exported.sort();

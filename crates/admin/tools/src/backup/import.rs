@@ -15,53 +15,43 @@ use super::inventory::Inventory;
 use super::journal::Journal;
 use super::schemas::SchemaImport;
 use super::section::Section;
-use super::{
-    BOOTSTRAP_SERVER, COMMAND_CONFIG, ONLY, SCHEMA_REGISTRY_URL, STANDARD_STREAM, UNVERIFIED, acls, configs, offsets,
-    old_configs, quotas, topics,
-};
-use crate::failure::{Failure, Outcome, bail, failure};
+use super::{Clients, STANDARD_STREAM, ScopeArgs, acls, configs, offsets, old_configs, quotas, topics};
+use crate::connection::ConnectionArgs;
+use crate::failure::{Failure, Outcome, failure};
 use crate::java;
-use crate::options::{Opt, Options, flag, integer, text};
 use crate::registry_locator::RegistryLocator;
 use crate::terminal::{Terminal, printable};
 
-pub(crate) const OPTIONS: &[Opt] = &[
-    BOOTSTRAP_SERVER,
-    COMMAND_CONFIG,
-    SCHEMA_REGISTRY_URL,
-    ONLY,
-    UNVERIFIED,
-    text(
-        "topic",
-        "topic",
-        "Import only this topic and the offsets in it. Can be repeated.",
-    ),
-    flag("dry-run", "Print and validate the changes without applying them."),
-    flag(
-        "overwrite",
-        "Also change configs, quotas, offsets, registry modes and soft deletions that have another value in the cluster, and the configs and partition counts of existing topics.",
-    ),
-    flag(
-        "exact-offsets",
-        "Keep every offset as it is in the file, even if its group then skips records.",
-    ),
-    flag(
-        "assume-same-records",
-        "Import offsets without proof that the records dated before the export are those that the groups have read.",
-    ),
-    flag(
-        "empty-tiered-topics",
-        "Create missing tiered topics without records, instead of leaving them to klamm remote restore.",
-    ),
-    integer(
-        "replication-factor",
-        "factor",
-        "Create all topics with this replication factor.",
-    ),
-];
-
-const ABOUT: &str =
-    "Adds the topics, schemas, configs, ACLs, quotas and group offsets of a file from klamm export to a cluster.";
+#[derive(clap::Args)]
+pub(crate) struct ImportArgs {
+    /// A file from klamm export, or - for standard input
+    #[arg(value_hint = clap::ValueHint::FilePath)]
+    file: String,
+    #[command(flatten)]
+    scope: ScopeArgs,
+    /// Import only this topic and the offsets in it; can be repeated
+    #[arg(long, value_name = "TOPIC")]
+    topic: Vec<String>,
+    /// Print and validate the changes without applying them
+    #[arg(long)]
+    dry_run: bool,
+    /// Also change configs, quotas, offsets, registry modes and soft deletions that have another value in the cluster, and the
+    /// configs and partition counts of existing topics
+    #[arg(long)]
+    overwrite: bool,
+    /// Keep every offset as it is in the file, even if its group then skips records
+    #[arg(long)]
+    exact_offsets: bool,
+    /// Import offsets without proof that the records dated before the export are those that the groups have read
+    #[arg(long)]
+    assume_same_records: bool,
+    /// Create missing tiered topics without records, instead of leaving them to klamm remote restore
+    #[arg(long)]
+    empty_tiered_topics: bool,
+    /// Create all topics with this replication factor
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(i16).range(1..))]
+    replication_factor: Option<i16>,
+}
 
 /// The cluster and the options of an import.
 pub(super) struct Importer {
@@ -85,29 +75,28 @@ pub(super) struct ImportOptions {
     are_sections_explicit: bool,
 }
 
-pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome {
-    let options = Options::parse_own(OPTIONS, args)?;
-    options.handle_help_and_version(ABOUT, terminal)?;
-    let file = super::file_operand(&options)?;
-    let file = file.ok_or_else(|| Failure::usage("Give the file to import, or - for standard input"))?;
-    let (admin, registry) = super::connect(&options, terminal)?;
-    let is_dry_run = options.has("dry-run");
+pub(crate) async fn run(args: &ImportArgs, connection: &ConnectionArgs, terminal: &mut Terminal<'_>) -> Outcome {
+    let Clients { cluster, registry } = args.scope.connect(connection, terminal)?;
+    if let Some((target, _)) = &cluster {
+        connection.name_cluster(target, terminal)?;
+    }
+    let admin = cluster.map(|(_, admin)| admin);
+    let file = &args.file;
+    let is_dry_run = args.dry_run;
     let import = ImportOptions {
         is_dry_run,
-        is_unverified: options.has("unverified"),
-        creates_tiered_topics: options.has("empty-tiered-topics"),
-        overwrites: options.has("overwrite"),
-        keeps_exact_offsets: options.has("exact-offsets"),
-        assumes_same_records: options.has("assume-same-records"),
-        replication_factor: options.number("replication-factor")?,
-        sections: Section::selected(&options)?,
-        are_sections_explicit: options.has("only"),
+        is_unverified: args.scope.unverified,
+        creates_tiered_topics: args.empty_tiered_topics,
+        overwrites: args.overwrite,
+        keeps_exact_offsets: args.exact_offsets,
+        assumes_same_records: args.assume_same_records,
+        replication_factor: args.replication_factor,
+        sections: args.scope.sections(),
+        are_sections_explicit: !args.scope.only.is_empty(),
     };
-    if import.replication_factor.is_some_and(|factor| factor < 1) {
-        bail!("--replication-factor must be at least 1.");
-    }
+    let topics = args.topic.iter().map(String::as_str).collect();
     let bytes = read(file, terminal).map_err(|error| failure!("Cannot read {file}: {error}"))?;
-    let backup = Backup::parse(&bytes).and_then(|backup| select_topics(backup, &options.values("topic").collect()));
+    let backup = Backup::parse(&bytes).and_then(|backup| select_topics(backup, &topics));
     let mut backup =
         backup.map_err(|reason| Failure::message(printable(&format!("Cannot import {file}: {reason}"))))?;
     drop(bytes);

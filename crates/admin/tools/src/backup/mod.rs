@@ -25,66 +25,76 @@ mod schemas;
 mod section;
 mod topics;
 
-use klamm_client::{Admin, ClusterView, EndpointKind, UnknownView};
+use std::collections::BTreeSet;
+
+use klamm_client::{Admin, ClusterView, UnknownView};
 use klamm_registry_client::URL_KEY;
 
 use self::section::Section;
-use crate::failure::Failure;
-use crate::options::{Opt, Options, flag, text};
+use crate::admin;
+use crate::connection::{ClusterTarget, ConnectionArgs, PROFILE_WITH_ADDRESS};
+use crate::failure::{Failure, bail};
 use crate::registry_locator::RegistryLocator;
 use crate::terminal::{Terminal, printable};
-use crate::{admin, client_properties, common_options, properties};
+use crate::value_parsers::one_of;
 
-const BOOTSTRAP_SERVER: Opt = text(
-    "bootstrap-server",
-    "HOST1:PORT1,...",
-    "The brokers to connect to. (default: the selected profile, or localhost:9092)",
-);
-const COMMAND_CONFIG: Opt = common_options::COMMAND_CONFIG;
-const SCHEMA_REGISTRY_URL: Opt = text(
-    "schema-registry-url",
-    "URL",
-    "The schema registry. With --only schemas, it replaces --bootstrap-server. (default: the one that the brokers serve)",
-);
-const ONLY: Opt = text(
-    "only",
-    "section,...",
-    "Select some of topics, schemas, configs, broker-configs, acls, quotas and offsets. (default: all)",
-);
-const UNVERIFIED: Opt = flag(
-    "unverified",
-    "Do not require proof that the broker's metadata is current and that ACLs hide no topic.",
-);
+// The options that the export and the import share.
+#[derive(clap::Args)]
+struct ScopeArgs {
+    /// Select only these sections [default: all]
+    #[arg(long, value_name = "SECTION,...", value_delimiter = ',', value_parser = one_of(Section::ALL.map(|section| (section.name(), section))))]
+    only: Vec<Section>,
+    /// The schema registry; with --only schemas, it replaces --bootstrap-server [default: the one that the brokers serve]
+    #[arg(long, value_name = "URL")]
+    schema_registry_url: Option<String>,
+    /// Do not require proof that the broker's metadata is current and that ACLs hide no topic
+    #[arg(long)]
+    unverified: bool,
+}
 
-/// Creates the clients. There is no admin client if the command only concerns the registry at a given URL.
-fn connect(options: &Options, terminal: &Terminal<'_>) -> Result<(Option<Admin>, RegistryLocator), Failure> {
-    let url = options.value("schema-registry-url")?;
-    let needs_cluster = url.is_none() || Section::selected(options)? != [Section::Schemas].into();
-    let properties = properties::from_option(options, "command-config", terminal)?;
-    let servers = options.value("bootstrap-server")?.unwrap_or_default();
-    let admin = needs_cluster.then(|| admin::connect(terminal, servers, EndpointKind::Brokers, &properties));
-    let admin = admin.transpose()?;
-    let target = terminal.target.as_ref().filter(|target| target.profile.is_some());
-    let locator = if url.is_some() {
-        // The URL overrides the profile's registry, so it receives none of the profile's credentials.
-        RegistryLocator::new(
-            &terminal.io,
-            client_properties::with_overrides(terminal, &properties),
-            url,
-            admin.as_ref().filter(|_| target.is_none()),
-        )
-    } else {
-        let url = target
-            .filter(|target| target.has_profile_registry)
-            .and_then(|target| target.properties.get(URL_KEY));
-        RegistryLocator::new(
-            &terminal.io,
-            client_properties::with_profile(terminal, &properties),
-            url,
-            admin.as_ref(),
-        )
-    };
-    Ok((admin, locator))
+/// The clients of an export or an import.
+struct Clients {
+    /// The cluster and its client, or `None` if the command only concerns the registry at a given URL.
+    cluster: Option<(ClusterTarget, Admin)>,
+    registry: RegistryLocator,
+}
+
+impl ScopeArgs {
+    fn sections(&self) -> BTreeSet<Section> {
+        if self.only.is_empty() {
+            return Section::ALL.into();
+        }
+        self.only.iter().copied().collect()
+    }
+
+    fn connect(&self, connection: &ConnectionArgs, terminal: &Terminal<'_>) -> Result<Clients, Failure> {
+        let io = &terminal.io;
+        let url = self.schema_registry_url.as_deref();
+        let own_properties = connection.read_properties(terminal)?;
+        if url.is_some() && self.sections() == [Section::Schemas].into() {
+            if connection.profile.is_some() {
+                bail!("{PROFILE_WITH_ADDRESS}");
+            }
+            return Ok(Clients {
+                cluster: None,
+                registry: RegistryLocator::new(io, own_properties, url, None),
+            });
+        }
+        let target = connection.resolve_with(io, own_properties.clone())?;
+        let properties = target.prepare_properties(false, terminal)?;
+        let admin = Admin::new(admin::broker_client(io, &target.servers, &properties)?);
+        let registry = if url.is_some() {
+            // The URL overrides the profile's registry, so it receives none of the profile's credentials.
+            RegistryLocator::new(io, own_properties, url, target.profile.is_none().then_some(&admin))
+        } else {
+            let url = target.properties.get(URL_KEY).filter(|_| target.has_profile_registry);
+            RegistryLocator::new(io, target.properties.clone(), url, Some(&admin))
+        };
+        Ok(Clients {
+            cluster: Some((target, admin)),
+            registry,
+        })
+    }
 }
 
 /// Finds a broker with current metadata. Returns `None` if the user has accepted unverified metadata.
@@ -100,17 +110,6 @@ fn unproven_view(cause: UnknownView) -> Failure {
         UnknownView::Request(error) => error.into(),
         cause => Failure::message(printable(&format!(
             "Cannot verify the cluster's metadata: {cause}. To accept stale or incomplete metadata, add --unverified."
-        ))),
-    }
-}
-
-/// Returns the file operand, or `None` if there is none.
-fn file_operand(options: &Options) -> Result<Option<&str>, Failure> {
-    match options.operands() {
-        [] => Ok(None),
-        [path] => Ok(Some(path)),
-        [_, extra, ..] => Err(Failure::usage(format!(
-            "Unexpected argument '{extra}': give only one file"
         ))),
     }
 }

@@ -1,10 +1,5 @@
 //! The parts of a backup that `--only` selects.
 
-use std::collections::BTreeSet;
-
-use crate::failure::{Failure, failure};
-use crate::options::Options;
-
 /// The sections, in the order in which they are imported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Section {
@@ -22,7 +17,7 @@ pub(super) enum Section {
 }
 
 impl Section {
-    const ALL: [Self; 7] = [
+    pub(super) const ALL: [Self; 7] = [
         Self::Configs,
         Self::BrokerConfigs,
         Self::Topics,
@@ -42,24 +37,5 @@ impl Section {
             Self::Offsets => "offsets",
             Self::Acls => "acls",
         }
-    }
-
-    /// Returns the sections that `--only` names, or all sections if the option is not given.
-    pub(super) fn selected(options: &Options) -> Result<BTreeSet<Self>, Failure> {
-        if !options.has("only") {
-            return Ok(Self::ALL.into());
-        }
-        let find = |name: &str| {
-            let found = Self::ALL.into_iter().find(|section| section.name() == name.trim());
-            found.ok_or_else(|| {
-                let names = Self::ALL.map(Self::name).join(", ");
-                failure!("--only has no section '{name}'. The sections are: {names}.")
-            })
-        };
-        options
-            .values("only")
-            .flat_map(|list| list.split(','))
-            .map(find)
-            .collect()
     }
 }

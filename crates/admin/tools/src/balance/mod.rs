@@ -2,6 +2,7 @@
 //!
 //! Kafka has no such tool. It uses only Kafka's APIs, so it also works with Apache Kafka and mixed clusters.
 
+mod args;
 mod execution;
 mod json;
 mod screen;
@@ -15,98 +16,31 @@ use klamm_balancer::{BalancerMode, Monitor, Observation};
 use klamm_client::Replica;
 use klamm_planner::{Assignment, Goal, Note, Plan, Scope};
 
-use crate::failure::{Failure, Outcome, bail, bail_usage, failure};
-use crate::options::{Opt, flag, integer, text};
+use self::args::Action;
+use crate::connection::ConnectionArgs;
+use crate::failure::{Failure, Outcome, bail, failure};
 use crate::reassign_partitions::assignment::{ReassignmentFile, format_assignment};
 use crate::terminal::Terminal;
 use crate::{json_file, json_output, text_file};
 
+pub(crate) use args::{BalanceArgs, ExecutionArgs, LimitArgs, SessionOptions, WaitArgs};
 pub(crate) use execution::{TIMED_OUT, execute, reject_impossible};
 pub(crate) use screen::{
     counted, first_lines, first_rows, print_completion, print_plan, printable, report_adopted_moves,
 };
-pub(crate) use session::{Action, Session, number, options as shared_options};
+pub(crate) use session::Session;
 
-pub(crate) const OPTIONS: &[Opt] = &[
-    shared_options::BOOTSTRAP_SERVER,
-    shared_options::COMMAND_CONFIG,
-    shared_options::THROTTLE,
-    shared_options::MOVES_PER_BROKER,
-    shared_options::DISK_LIMIT,
-    shared_options::ALLOW_FEWER_RACKS,
-    shared_options::IGNORE_OFFLINE,
-    shared_options::TIMEOUT,
-    shared_options::VERBOSE,
-    text(
-        "goals",
-        "goal,...",
-        "The goals to meet, from capacity, racks, replicas, disk, leaders and traffic. (default: all)",
-    ),
-    integer(
-        "broker",
-        "ID",
-        "Relieve only the full disks of this broker. Implies --goals capacity.",
-    ),
-    integer(
-        "tolerance",
-        "percent",
-        "The difference between two brokers, relative to the mean, that is left alone. (default: 10)",
-    ),
-    text(
-        "exclude-topics",
-        "topic,...",
-        "Topics that are not balanced. A trailing * matches any suffix.",
-    ),
-    text(
-        "output",
-        "file",
-        "With plan, save the plan as Kafka's reassignment JSON.",
-    ),
-    text(
-        "reassignment-json-file",
-        "file",
-        "Check or execute the assignment in this file instead of planning one.",
-    ),
-    flag("json", "Print the plan or the status as JSON."),
-];
+pub(crate) const NOTES: &str = "Exits with 0 on success, with 2 after --timeout, and with 1 otherwise.";
 
-pub(crate) const ACTIONS: &[Action] = &[
-    Action {
-        name: "plan",
-        about: "Show the moves that would balance the cluster",
-        options: "goals broker tolerance exclude-topics disk-limit allow-fewer-racks throttle reassignment-json-file output json verbose",
-    },
-    Action {
-        name: "apply",
-        about: "Balance the cluster, and wait until that is done",
-        options: "goals broker tolerance exclude-topics disk-limit allow-fewer-racks throttle reassignment-json-file moves-per-broker \
-                  ignore-offline timeout verbose",
-    },
-    Action {
-        name: "status",
-        about: "Show the moves in progress, and why a move is stuck",
-        options: "disk-limit json verbose",
-    },
-    Action {
-        name: "cancel",
-        about: "Cancel the balancer's moves and remove its throttles",
-        options: "timeout",
-    },
-];
-
-const ABOUT: &str = "Spreads replicas and leaders evenly over the brokers and their disks.\n\
-                     Exits with 0 on success, with 2 after --timeout, and with 1 otherwise.";
-
-pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome {
-    let (action, options) = Action::parse(ABOUT, OPTIONS, ACTIONS, args, terminal)?;
-    if let Some(operand) = options.operands().get(1) {
-        bail_usage!("Unexpected argument '{operand}'");
+pub(crate) async fn run(args: &BalanceArgs, connection: &ConnectionArgs, terminal: &mut Terminal<'_>) -> Outcome {
+    let target = connection.resolve(terminal)?;
+    if !matches!(args.action, Action::Plan { .. } | Action::Status { .. }) {
+        connection.name_cluster(&target, terminal)?;
     }
-    let assignments = options
-        .value("reassignment-json-file")?
-        .map(|path| read_assignments(path, terminal))
-        .transpose()?;
-    let mut session = Session::open(&options, terminal).await?;
+    let options = args.action.to_session_options();
+    let file = options.goals.reassignment_json_file.as_deref();
+    let assignments = file.map(|path| read_assignments(path, terminal)).transpose()?;
+    let mut session = Session::open(&target, &options, terminal).await?;
     session.request.assignments = assignments;
     let settings = &mut session.request.settings;
     // Unlike a stopped broker, a failed disk does not return by itself, so a command does not wait for it.
@@ -115,11 +49,11 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
         // The command displaces the continuous balancer, so it must replace a dead broker's replicas instead of waiting.
         settings.options = settings.continuous_options();
     }
-    match action {
-        "plan" => plan(session, options.value("output")?, terminal).await,
-        "apply" => apply(session, terminal).await,
-        "status" => status(session, terminal).await,
-        _ => cancel(session, terminal).await,
+    match &args.action {
+        Action::Plan { output, .. } => plan(session, output.as_deref(), terminal).await,
+        Action::Apply { .. } => apply(session, terminal).await,
+        Action::Status { .. } => status(session, terminal).await,
+        Action::Cancel(_) => cancel(session, terminal).await,
     }
 }
 

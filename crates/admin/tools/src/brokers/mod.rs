@@ -11,90 +11,91 @@ use std::time::Duration;
 use klamm_balancer::Observation;
 use klamm_io::time;
 
-use crate::balance::{Action, Session, TIMED_OUT, shared_options};
-use crate::failure::{Failure, Outcome, bail, failure};
-use crate::options::{Opt, flag, text};
+use crate::balance::{ExecutionArgs, LimitArgs, Session, SessionOptions, TIMED_OUT, WaitArgs};
+use crate::connection::ConnectionArgs;
+use crate::failure::{Failure, Outcome};
 use crate::terminal::Terminal;
 
-pub(crate) const OPTIONS: &[Opt] = &[
-    shared_options::BOOTSTRAP_SERVER,
-    shared_options::COMMAND_CONFIG,
-    shared_options::THROTTLE,
-    shared_options::MOVES_PER_BROKER,
-    shared_options::DISK_LIMIT,
-    shared_options::ALLOW_FEWER_RACKS,
-    shared_options::IGNORE_OFFLINE,
-    shared_options::TIMEOUT,
-    shared_options::VERBOSE,
-    text("log-dir", "path", "Decommission only this log directory of the broker."),
-    flag(
-        "wait-for-stop",
-        "Once the broker is empty, wait until it is stopped, and unregister it.",
-    ),
-    flag("dry-run", "Show the plan of the decommissioning, and change nothing."),
-    flag(
-        "cancel",
-        "Stop the decommissioning, and let the broker or log directory receive replicas again.",
-    ),
-    flag(
-        "end",
-        "End the maintenance, and give the broker its share of the leaders.",
-    ),
-];
-
-pub(crate) const ACTIONS: &[Action] = &[
-    Action {
-        name: "decommission",
-        about: "Move all replicas off brokers, and unregister them once they are stopped",
-        options: "log-dir wait-for-stop dry-run cancel throttle moves-per-broker disk-limit allow-fewer-racks ignore-offline timeout verbose",
-    },
-    Action {
-        name: "maintenance",
-        about: "Move all leaders off brokers until the maintenance is ended",
-        options: "end timeout verbose",
-    },
-];
-
-const ABOUT: &str = "Takes brokers out of service.\n\
-                     Exits with 0 on success, with 2 after --timeout, and with 1 otherwise.";
-
-pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome {
-    let (action, options) = Action::parse(ABOUT, OPTIONS, ACTIONS, args, terminal)?;
-    let brokers = parse_ids(action, &options.operands()[1..])?;
-    options.exclude("cancel", &["wait-for-stop", "dry-run"])?;
-    options.exclude("wait-for-stop", &["log-dir", "dry-run"])?;
-    let directory = options.value("log-dir")?;
-    let mut session = Session::open(&options, terminal).await?;
-    let targets = decommission::Targets {
-        brokers: &brokers,
-        directory,
-    };
-    match action {
-        "maintenance" if options.has("end") => maintenance::end(&mut session, &brokers, terminal).await,
-        "maintenance" => maintenance::start(&mut session, &brokers, terminal).await,
-        _ if options.has("cancel") => decommission::cancel(&mut session, targets, terminal).await,
-        _ if options.has("dry-run") => decommission::dry_run(&mut session, targets, terminal).await,
-        _ => decommission::run(&mut session, targets, options.has("wait-for-stop"), terminal).await,
-    }
+#[derive(clap::Args)]
+pub(crate) struct BrokersArgs {
+    #[command(subcommand)]
+    action: Action,
 }
 
-/// Parses broker IDs that are separated by spaces or commas.
-fn parse_ids(action: &str, operands: &[String]) -> Result<BTreeSet<i32>, Failure> {
-    let words = operands
-        .iter()
-        .flat_map(|operand| operand.split(','))
-        .filter(|word| !word.is_empty());
-    let parse = |word: &str| {
-        word.parse()
-            .ok()
-            .filter(|id| *id >= 0)
-            .ok_or_else(|| failure!("'{word}' is not a broker ID."))
+#[derive(clap::Subcommand)]
+enum Action {
+    /// Move all replicas off brokers, and unregister them once they are stopped
+    Decommission(DecommissionArgs),
+    /// Move all leaders off brokers until the maintenance is ended
+    Maintenance {
+        /// End the maintenance, and give the broker its share of the leaders
+        #[arg(long)]
+        end: bool,
+        #[command(flatten)]
+        shared: SharedArgs,
+    },
+}
+
+#[derive(clap::Args)]
+struct DecommissionArgs {
+    /// Decommission only this log directory of the broker
+    #[arg(long, value_name = "PATH")]
+    log_dir: Option<String>,
+    /// Once the broker is empty, wait until it is stopped, and unregister it
+    #[arg(long, conflicts_with_all = ["log_dir", "dry_run"])]
+    wait_for_stop: bool,
+    /// Show the plan of the decommissioning, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Stop the decommissioning, and let the broker or log directory receive replicas again
+    #[arg(long, conflicts_with_all = ["wait_for_stop", "dry_run"])]
+    cancel: bool,
+    #[command(flatten)]
+    limits: LimitArgs,
+    #[command(flatten)]
+    execution: ExecutionArgs,
+    #[command(flatten)]
+    shared: SharedArgs,
+}
+
+#[derive(clap::Args)]
+struct SharedArgs {
+    /// The IDs of the brokers, separated by spaces or commas
+    #[arg(value_name = "ID", required = true, value_delimiter = ',', value_parser = clap::value_parser!(i32).range(0..))]
+    ids: Vec<i32>,
+    #[command(flatten)]
+    wait: WaitArgs,
+    /// List all partitions instead of the first few
+    #[arg(long)]
+    verbose: bool,
+}
+
+pub(crate) async fn run(args: &BrokersArgs, connection: &ConnectionArgs, terminal: &mut Terminal<'_>) -> Outcome {
+    let (Action::Decommission(DecommissionArgs { shared, .. }) | Action::Maintenance { shared, .. }) = &args.action;
+    let mut options = SessionOptions {
+        wait: shared.wait,
+        is_verbose: shared.verbose,
+        ..SessionOptions::default()
     };
-    let ids: BTreeSet<i32> = words.map(parse).collect::<Result<_, _>>()?;
-    if ids.is_empty() {
-        bail!("Specify the broker's ID, as in: klamm brokers {action} 3");
+    let mut directory = None;
+    if let Action::Decommission(args) = &args.action {
+        options.limits = args.limits;
+        options.execution = args.execution;
+        options.waits_for_stop = args.wait_for_stop;
+        directory = args.log_dir.as_deref();
     }
-    Ok(ids)
+    let target = connection.resolve(terminal)?;
+    connection.name_cluster(&target, terminal)?;
+    let session = &mut Session::open(&target, &options, terminal).await?;
+    let brokers = &BTreeSet::from_iter(shared.ids.iter().copied());
+    let targets = decommission::Targets { brokers, directory };
+    match &args.action {
+        Action::Maintenance { end: true, .. } => maintenance::end(session, brokers, terminal).await,
+        Action::Maintenance { .. } => maintenance::start(session, brokers, terminal).await,
+        Action::Decommission(args) if args.cancel => decommission::cancel(session, targets, terminal).await,
+        Action::Decommission(args) if args.dry_run => decommission::dry_run(session, targets, terminal).await,
+        Action::Decommission(args) => decommission::run(session, targets, args.wait_for_stop, terminal).await,
+    }
 }
 
 /// Observes all partitions, without their traffic.

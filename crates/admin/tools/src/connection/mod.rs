@@ -14,7 +14,7 @@ use klamm_io::Io;
 use klamm_registry_client::URL_KEY;
 
 use self::profiles::ProfileStore;
-use crate::admin::CLUSTER_ID_KEY;
+use crate::admin::{self, CLUSTER_ID_KEY};
 use crate::failure::{Failure, Outcome, bail};
 use crate::terminal::{Terminal, printable};
 use crate::{client_properties, properties, suggestion};
@@ -43,12 +43,8 @@ pub struct ClusterTarget {
     pub(crate) profile: Option<String>,
     /// The properties of the profile and of the command, with unresolved config providers.
     pub(crate) properties: Properties,
-    /// The `-X` options of a tool that reads `--command-config` itself. They take precedence over that file.
-    pub(crate) overrides: Properties,
     /// Whether `schema.registry.url` is the profile's.
     pub(crate) has_profile_registry: bool,
-    /// Whether the tool's clients get [`crate::admin::fail_fast`].
-    pub(crate) fails_fast: bool,
 }
 
 impl ConnectionArgs {
@@ -59,8 +55,24 @@ impl ConnectionArgs {
     }
 
     pub(crate) fn resolve(&self, terminal: &Terminal<'_>) -> Result<ClusterTarget, Failure> {
-        let io = &terminal.io;
-        let properties = read_properties(self.command_config.as_deref(), &self.command_property, terminal)?;
+        self.resolve_with(&terminal.io, self.read_properties(terminal)?)
+    }
+
+    /// Returns the properties of `--command-config` and `-X`, without those of a profile.
+    pub(crate) fn read_properties(&self, terminal: &Terminal<'_>) -> Result<Properties, Failure> {
+        read_properties(self.command_config.as_deref(), &self.command_property, terminal)
+    }
+
+    /// Prints the cluster of a command that changes it, unless the command line has the address.
+    pub(crate) fn name_cluster(&self, target: &ClusterTarget, terminal: &mut Terminal<'_>) -> Outcome {
+        if self.bootstrap_server.is_none() {
+            terminal.error_line(format!("Cluster: {target}"))?;
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::resolve`], for a caller that already has the result of [`Self::read_properties`].
+    pub(crate) fn resolve_with(&self, io: &Io, properties: Properties) -> Result<ClusterTarget, Failure> {
         let servers = match &self.bootstrap_server {
             Some(servers) => Some(servers.clone()),
             None => servers_of(io, &properties)?,
@@ -111,8 +123,16 @@ impl ClusterTarget {
             profile: Some(name.to_owned()),
             properties,
             has_profile_registry: keeps_registry && stored.contains(URL_KEY),
-            ..Self::default()
         })
+    }
+
+    /// Returns the resolved client properties. Unless the command `waits`, its client fails soon if no broker listens.
+    pub(crate) fn prepare_properties(&self, waits: bool, terminal: &Terminal<'_>) -> Result<Properties, Failure> {
+        let mut properties = client_properties::prepare(terminal, &self.properties)?;
+        if !waits {
+            admin::fail_fast(&mut properties);
+        }
+        Ok(properties)
     }
 }
 
@@ -227,7 +247,7 @@ const RPK_KEYS: [(&str, &str); 6] = [
     ("registry.hosts", "`klamm profile create --registry URL`"),
 ];
 const HEADING: &str = "Cluster";
-const PROFILE_WITH_ADDRESS: &str = "--profile cannot be combined with an address in an option or in bootstrap.servers, \
+pub(crate) const PROFILE_WITH_ADDRESS: &str = "--profile cannot be combined with an address in an option or in bootstrap.servers, \
     because a profile's credentials are only for its own cluster. Omit one of them.";
 
 #[cfg(test)]

@@ -2,10 +2,26 @@
 
 use std::path::Path;
 
+use clap::FromArgMatches;
 use klamm_io::{ProcessEnvironment, sim};
 
+use super::ConnectionArgs;
 use super::tool_arguments::supply_cluster;
+use crate::failure::Failure;
 use crate::terminal::Terminal;
+use crate::verbs::{select_tool, verb_commands};
+
+/// Sets the terminal's target for a tool or a verb. Returns the tool's completed arguments, or the verb's address.
+fn select_cluster(words: &[String], terminal: &mut Terminal<'_>) -> Result<Vec<String>, Failure> {
+    if let Some(tool) = select_tool(&words[0], &words[1..], terminal) {
+        return supply_cluster(tool, &words[1..], terminal);
+    }
+    let matches = verb_commands().no_binary_name(true).try_get_matches_from(words);
+    let matches = matches.map_err(|error| Failure::message(error.to_string()))?;
+    let connection = ConnectionArgs::from_arg_matches(matches.subcommand().unwrap().1).unwrap();
+    let target = connection.resolve(terminal)?;
+    Ok(vec![format!("@{}", terminal.target.insert(target).servers)])
+}
 
 /// Returns the completed arguments, followed by the secrets that the tool would use, or the error.
 fn resolve(variables: &str, line: &str) -> String {
@@ -21,7 +37,7 @@ fn resolve(variables: &str, line: &str) -> String {
         let mut err = Vec::new();
         let mut terminal = Terminal::in_memory(&mut out, &mut err, io);
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
-        let mut result = match supply_cluster(&words[0], &words[1..], &mut terminal) {
+        let mut result = match select_cluster(&words, &mut terminal) {
             Ok(args) => args,
             Err(failure) => return failure.to_string(),
         };
@@ -40,12 +56,12 @@ fn resolve(variables: &str, line: &str) -> String {
 fn the_most_specific_source_selects_the_cluster() {
     for (variables, line, expected) in [
         ("", "status", "@p:1 +sasl +basic"),
-        ("", "acls explain", "explain @p:1 +sasl +basic"),
+        ("", "acls --list", "@p:1 --list +sasl +basic"),
         ("KLAMM_CONFIG_DIR=/none", "topics --list", "@localhost:9092 --list"),
         ("KLAMM_PROFILE=test", "features describe", "@t:1 describe"),
         ("KLAMM_PROFILE=test", "log-dirs --broker-list 1", "@t:1 --broker-list 1"),
         ("KLAMM_PROFILE=test", "cluster cluster-id", "cluster-id @t:1"),
-        ("KLAMM_PROFILE=prod", "mirror status --profile=test", "@t:1 status"),
+        ("KLAMM_PROFILE=prod", "mirror status --profile=test", "@t:1"),
         ("KLAMM_BOOTSTRAP_SERVER=e:1", "lag", "@e:1"),
         ("KLAMM_BOOTSTRAP_SERVER=e:1", "lag --profile test", "@t:1"),
         ("KLAMM_PROFILE=prod", "lag -b o:1", "@o:1"),
@@ -56,8 +72,9 @@ fn the_most_specific_source_selects_the_cluster() {
             "lag -X controller.quorum.bootstrap.servers=o:1",
             "@t:1",
         ),
-        ("", "lag --command-config=/c/other", "@f:1 --command-config=/c/other"),
-        ("", "lag --command-config /c/url", "@p:1 --command-config /c/url +sasl"),
+        ("", "lag --command-config=/c/other", "@f:1"),
+        ("", "acls --command-config=/c/other", "@f:1 --command-config=/c/other"),
+        ("", "lag --command-config /c/url", "@p:1 +sasl"),
         ("KLAMM_KAFKA_SCRIPT=1 KLAMM_PROFILE=prod", "topics --list", "--list"),
         ("KLAMM_KAFKA_SCRIPT=1", "topics --list --profile test", "@t:1 --list"),
         ("KLAMM_PROFILE=missing", "topics --help", "--help"),
@@ -78,7 +95,6 @@ fn no_form_of_an_address_receives_the_credentials_of_a_profile() {
         "replica-verification --broker-list o:1",
         "e2e-latency o:1 t 1 all 1",
         "producer-perf-test --producer-props acks=1 bootstrap.servers=o:1",
-        "export --only schemas --schema-registry-url http://o",
     ] {
         assert_eq!(resolve("", line), line.split_once(' ').unwrap().1);
         assert_eq!(
@@ -96,8 +112,10 @@ fn a_wrong_profile_never_falls_back_to_another_cluster() {
         ("", "status --profile empty", "Add bootstrap.servers"),
         ("", "status --profile ../other", "not a valid profile name"),
         ("", "status --profile=", "not a valid profile name"),
-        ("", "status --profile", "requires a value"),
-        ("", "status --profile prod --profile test", "only once"),
+        ("", "status --profile", "a value is required"),
+        ("", "status --profile prod --profile test", "multiple times"),
+        ("", "topics --list --profile", "requires a value"),
+        ("", "topics --list --profile prod --profile test", "only once"),
         ("", "status -X brokers=o:1", "Use -b"),
         ("", "status -X metadata.broker.list=o:1", "Use -b"),
         ("", "status -X bootstrap.server=o:1", "Use -b"),

@@ -3,31 +3,23 @@
 //! A command line with an address stays unchanged. So does that of a `kafka-*.sh` script without `--profile`, because
 //! automation relies on Kafka's error for a missing address.
 
-use super::{ClusterTarget, ConnectionArgs, PROFILE_WITH_ADDRESS, SERVERS_KEY, is_kafka_script, read_properties};
+use super::{ConnectionArgs, PROFILE_WITH_ADDRESS, SERVERS_KEY, is_kafka_script};
 use crate::catalog::{CommandLine, command_line_of};
 use crate::failure::{Failure, bail};
-use crate::own_command::OwnCommand;
 use crate::syntax::Syntax;
 use crate::terminal::Terminal;
 
-/// Returns the arguments with an address and without `--profile` and `-X`, and sets the terminal's target.
+/// Returns the arguments with an address and without `--profile`, and sets the terminal's target.
 pub(crate) fn supply_cluster(tool: &str, args: &[String], terminal: &mut Terminal<'_>) -> Result<Vec<String>, Failure> {
     terminal.target = None;
     let mut rest = args.to_vec();
     let profile = take_option(&mut rest, "--profile")?;
-    let is_kafka_tool = OwnCommand::find(tool, args).is_none();
-    let pairs = if is_kafka_tool {
-        Vec::new()
-    } else {
-        take_values(&mut rest, &["-X", "--command-property"])?
-    };
     let Some((position, option)) = find_address_option(tool, &rest) else {
         return Ok(args.to_vec());
     };
-    if profile.is_none() && is_kafka_script(&terminal.io) && is_kafka_tool {
+    if profile.is_none() && is_kafka_script(&terminal.io) {
         return Ok(rest);
     }
-    let overrides = read_properties(None, &pairs, terminal)?;
     let line = ToolLine {
         tool,
         args: &rest,
@@ -37,10 +29,6 @@ pub(crate) fn supply_cluster(tool: &str, args: &[String], terminal: &mut Termina
         bail!("{PROFILE_WITH_ADDRESS}");
     }
     if line.has_address() || line.requests_help() {
-        terminal.target = (!pairs.is_empty()).then(|| ClusterTarget {
-            overrides,
-            ..ClusterTarget::default()
-        });
         return Ok(rest);
     }
     let is_read_only = line.is_read_only();
@@ -48,50 +36,39 @@ pub(crate) fn supply_cluster(tool: &str, args: &[String], terminal: &mut Termina
         profile,
         command_config: line.config_file().map(str::to_owned),
         bootstrap_server: take_option(&mut rest, "-b")?,
-        command_property: pairs,
+        command_property: Vec::new(),
     };
     let target = connection.resolve(terminal)?;
-    if !is_read_only && connection.bootstrap_server.is_none() {
-        terminal.error_line(format!("Cluster: {target}"))?;
+    if !is_read_only {
+        connection.name_cluster(&target, terminal)?;
     }
     rest.insert(position, format!("--{option}={}", target.servers));
-    terminal.target = Some(ClusterTarget { overrides, ..target });
+    terminal.target = Some(target);
     Ok(rest)
 }
 
 /// Removes `name VALUE` or `name=VALUE`, and returns the value.
 pub(crate) fn take_option(args: &mut Vec<String>, name: &str) -> Result<Option<String>, Failure> {
-    let mut values = take_values(args, &[name])?;
-    if values.len() > 1 {
-        bail!("{name} can be specified only once.");
-    }
-    Ok(values.pop())
-}
-
-/// Like [`take_option`], for an option that has several names and can be repeated.
-fn take_values(args: &mut Vec<String>, names: &[&str]) -> Result<Vec<String>, Failure> {
     let find = |args: &[String]| {
         args.iter()
             .take_while(|arg| *arg != "--")
-            .position(|arg| names.iter().any(|name| arg.split('=').next() == Some(*name)))
+            .position(|arg| arg.split('=').next() == Some(name))
     };
-    let mut values = Vec::new();
-    while let Some(index) = find(args) {
-        let option = args.remove(index);
-        values.push(match option.split_once('=') {
-            Some((_, value)) => value.to_owned(),
-            None if index < args.len() => args.remove(index),
-            None => bail!("{option} requires a value."),
-        });
+    let Some(index) = find(args) else { return Ok(None) };
+    let option = args.remove(index);
+    let value = match option.split_once('=') {
+        Some((_, value)) => value.to_owned(),
+        None if index < args.len() => args.remove(index),
+        None => bail!("{option} requires a value."),
+    };
+    if find(args).is_some() {
+        bail!("{name} can be specified only once.");
     }
-    Ok(values)
+    Ok(Some(value))
 }
 
 /// Returns the position and the name of the option for the address, or `None` if the command connects to no cluster.
 fn find_address_option(tool: &str, args: &[String]) -> Option<(usize, &'static str)> {
-    if matches!(command_line_of(tool)?, CommandLine::Actions(..)) {
-        return Some((0, "bootstrap-server"));
-    }
     let syntax = Syntax::of_tool(tool)?;
     let subcommand = syntax
         .subcommands
@@ -131,7 +108,6 @@ impl ToolLine<'_> {
                 .iter()
                 .any(|arg| arg.starts_with("-b") || arg.starts_with("-C")),
             "e2e-latency" => self.args.first().is_some_and(|first| !first.starts_with('-')),
-            "export" | "import" => self.has(&["schema-registry-url"]) && self.value(&["only"]) == Some("schemas"),
             // Their --broker-list has broker IDs.
             "log-dirs" | "reassign-partitions" => false,
             _ => !self.has_abbreviations && self.has(&["broker-list"]),
@@ -150,7 +126,7 @@ impl ToolLine<'_> {
     }
 
     fn requests_help(&self) -> bool {
-        let needs_arguments = !matches!(self.tool, "status" | "lag" | "get-offsets" | "broker-api-versions");
+        let needs_arguments = !matches!(self.tool, "get-offsets" | "broker-api-versions");
         (self.args.is_empty() && needs_arguments)
             || self
                 .args
@@ -175,23 +151,10 @@ const CONFIG_OPTIONS: [&str; 6] = [
     "consumer.config",
     "producer.config",
 ];
-const READ_ONLY_TOOLS: [&str; 7] = [
+const READ_ONLY_TOOLS: [&str; 4] = [
     "broker-api-versions",
     "console-consumer",
-    "export",
     "get-offsets",
-    "lag",
     "replica-verification",
-    "status",
 ];
-const READ_ONLY_SUBCOMMANDS: [&str; 9] = [
-    "api-versions",
-    "cluster-id",
-    "describe",
-    "explain",
-    "find-hanging",
-    "list",
-    "plan",
-    "status",
-    "verify",
-];
+const READ_ONLY_SUBCOMMANDS: [&str; 5] = ["api-versions", "cluster-id", "describe", "find-hanging", "list"];

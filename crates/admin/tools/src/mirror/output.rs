@@ -6,21 +6,21 @@ use klamm_mirror::status::{Check, Checklist, Finding, FindingKind};
 use klamm_mirror_runtime::operations::{self, Verification};
 use serde_json::json;
 
+use super::MirrorArgs;
 use crate::balance::{counted, first_lines};
 use crate::failure::{Failure, Outcome};
 use crate::json_output;
-use crate::options::Options;
 use crate::terminal::{Terminal, printable};
 
 pub(super) fn print_change(
-    action: &str,
     name: &str,
     outcome: &operations::Outcome,
-    options: &Options,
+    args: &MirrorArgs,
     terminal: &mut Terminal<'_>,
 ) -> Outcome {
-    let is_dry_run = options.has("dry-run");
-    if options.has("json") {
+    let action = args.action.label();
+    let is_dry_run = args.action.is_dry_run();
+    if args.json {
         let mut document = json!({
             "mirror": name,
             "dryRun": is_dry_run,
@@ -45,12 +45,12 @@ pub(super) fn print_change(
         let mut lines = vec![summarize(action, name, outcome, is_dry_run)];
         lines.extend(first_lines(
             outcome.topics.iter().map(|topic| format!("- {topic}")).collect(),
-            options.has("verbose"),
+            args.verbose,
         ));
         if let Some(checklist) = &outcome.checklist {
-            lines.extend(format_checklist(checklist, &outcome.problems, options));
+            lines.extend(format_checklist(checklist, &outcome.problems, args));
         }
-        print_text(lines, outcome, options, terminal)?;
+        print_text(lines, outcome, args, terminal)?;
     }
     exit_with(&outcome.problems)?;
     if action == "promote" && !outcome.is_proven() {
@@ -59,14 +59,14 @@ pub(super) fn print_change(
     Ok(())
 }
 
-fn format_checklist(checklist: &Checklist, problems: &[Finding], options: &Options) -> Vec<String> {
+fn format_checklist(checklist: &Checklist, problems: &[Finding], args: &MirrorArgs) -> Vec<String> {
     let mut lines = vec![format!("{:15}RESULT", "CHECK")];
     lines.extend(Check::ALL.map(|check| format!("{:15}{}", check.title(), checklist.result(check, problems))));
     for check in Check::ALL {
         lines.extend(list_findings(
             &format!("Unproven {}", check.title()),
             &checklist.differences(check),
-            options,
+            args,
         ));
     }
     lines
@@ -95,7 +95,7 @@ fn summarize(action: &str, name: &str, outcome: &operations::Outcome, is_dry_run
 pub(super) fn print_verification(
     name: &str,
     verification: &Verification,
-    options: &Options,
+    args: &MirrorArgs,
     terminal: &mut Terminal<'_>,
 ) -> Outcome {
     let Verification {
@@ -113,7 +113,7 @@ pub(super) fn print_verification(
         problems if problems.iter().any(|problem| differences.contains(&problem.kind)) => "different",
         _ => "unknown",
     };
-    if options.has("json") {
+    if args.json {
         let document = json!({
             "mirror": name,
             "verdict": verdict,
@@ -130,7 +130,7 @@ pub(super) fn print_verification(
         };
         let topics = counted(outcome.topics.len(), "topic");
         let summary = format!("Mirror {name}: {verdict}{scope}. Equal records: {compared_records} in {topics}.");
-        print_text(vec![summary], outcome, options, terminal)?;
+        print_text(vec![summary], outcome, args, terminal)?;
     }
     exit_with(&outcome.problems)
 }
@@ -139,12 +139,12 @@ pub(super) fn print_verification(
 fn print_text(
     mut lines: Vec<String>,
     outcome: &operations::Outcome,
-    options: &Options,
+    args: &MirrorArgs,
     terminal: &mut Terminal<'_>,
 ) -> Outcome {
-    lines.extend(list_findings("Note", &outcome.notes, options));
+    lines.extend(list_findings("Note", &outcome.notes, args));
     print_lines(&lines, terminal)?;
-    for line in list_findings("Error", &outcome.problems, options) {
+    for line in list_findings("Error", &outcome.problems, args) {
         terminal.error_line(line)?;
     }
     Ok(())
@@ -155,7 +155,7 @@ pub(super) fn print_lines(lines: &[String], terminal: &mut Terminal<'_>) -> Outc
 }
 
 /// Lists the first findings of each kind, so that thousands of one kind do not hide another.
-pub(super) fn list_findings(label: &str, findings: &[Finding], options: &Options) -> Vec<String> {
+pub(super) fn list_findings(label: &str, findings: &[Finding], args: &MirrorArgs) -> Vec<String> {
     let mut by_kind: BTreeMap<_, Vec<String>> = BTreeMap::new();
     for finding in findings {
         by_kind
@@ -165,7 +165,7 @@ pub(super) fn list_findings(label: &str, findings: &[Finding], options: &Options
     }
     by_kind
         .into_values()
-        .flat_map(|lines| first_lines(lines, options.has("verbose")))
+        .flat_map(|lines| first_lines(lines, args.verbose))
         .collect()
 }
 

@@ -10,112 +10,95 @@ use klamm_mirror::SourceLocation;
 use klamm_mirror::status::{Finding, FindingKind};
 use klamm_mirror::sync::RevocationChoice;
 use klamm_mirror_runtime::operations::{
-    ComparisonScope, CreateRequest, CutoverRequest, OperationError, Operator, Outcome, Selection, UpdateRequest,
-    Verification,
+    CreateRequest, CutoverRequest, OperationError, Operator, Outcome, Selection, UpdateRequest, Verification,
 };
 use klamm_mirror_runtime::source::{Source, SourceError, TokenCache};
 
+use super::args::{Action, CreateArgs, MirrorArgs, PromoteArgs, SourceConfigArgs, TargetArgs, UpdateArgs};
 use super::settings;
 use super::status::POLL_INTERVAL;
-use crate::balance::number;
-use crate::failure::{Failure, bail_usage, failure};
-use crate::options::Options;
+use crate::connection::ClusterTarget;
+use crate::failure::Failure;
 use crate::progress_bar::ProgressBar;
 use crate::terminal::Terminal;
-use crate::{admin, client_properties, properties};
+use crate::{admin, properties};
 
 pub(super) struct Session<'a> {
-    pub(super) options: &'a Options,
+    pub(super) args: &'a MirrorArgs,
     pub(super) destination: Client,
-    pub(super) selection: Selection,
-    pub(super) timeout: Option<Duration>,
-    source_config: Option<&'a str>,
 }
 
 impl<'a> Session<'a> {
-    pub(super) fn open(action: &str, options: &'a Options, terminal: &Terminal<'_>) -> Result<Self, Failure> {
-        // The patterns of `create` and `update` are settings, which they check together with the others.
-        let pattern = if matches!(action, "create" | "update") {
-            None
-        } else {
-            options.value("topics")?
-        };
-        let selection = pattern
-            .map(|list| Selection::matching(&settings::join_patterns(list)))
-            .transpose()
-            .map_err(|error| failure!("Invalid --topics: {error}"))?;
-        let servers = options.value("bootstrap-server")?.unwrap_or_default();
-        let properties = properties::from_option(options, "command-config", terminal)?;
-        let mut properties = client_properties::prepare(terminal, &properties)?;
+    pub(super) fn open(args: &'a MirrorArgs, target: &ClusterTarget, terminal: &Terminal<'_>) -> Result<Self, Failure> {
+        let waits = args.timeout.is_some() || matches!(&args.action, Action::Status(query) if query.wait);
+        let mut properties = target.prepare_properties(waits, terminal)?;
         properties::set_default(&mut properties, "client.id", "klamm-mirror");
         properties::set_default(&mut properties, "default.api.timeout.ms", "15000");
         Ok(Self {
-            options,
-            destination: admin::broker_client(&terminal.io, servers, &properties)?,
-            selection: selection.unwrap_or_default(),
-            timeout: number(options, "timeout", 0..=u32::MAX)?.map(|seconds| Duration::from_secs(seconds.into())),
-            source_config: options.value("source-config")?,
+            args,
+            destination: admin::broker_client(&terminal.io, &target.servers, &properties)?,
         })
     }
 
     pub(super) fn operator(&self, name: &str) -> Operator {
-        let default = if self.options.has("dry-run") {
+        let default = if self.args.action.is_dry_run() {
             DRY_RUN_TIMEOUT
         } else {
             DEFAULT_TIMEOUT
         };
-        Operator::new(self.destination.clone(), name, self.timeout.unwrap_or(default))
+        Operator::new(self.destination.clone(), name, self.args.timeout.unwrap_or(default))
     }
 
-    /// Runs an action that changes the mirror.
-    pub(super) async fn change(
+    /// Promotes topics, or cancels their promotion.
+    pub(super) async fn promote(
         &self,
-        action: &str,
-        name: &str,
+        args: &PromoteArgs,
         terminal: &mut Terminal<'_>,
-    ) -> Result<Outcome, Failure> {
-        let operator = self.operator(name);
+    ) -> Result<Outcome, OperationError> {
+        let operator = self.operator(&args.target.name);
+        if args.cancel {
+            return operator.cancel_promotion(&args.target.selection()).await;
+        }
         let request = CutoverRequest {
-            selection: self.selection.clone(),
-            is_dry_run: self.options.has("dry-run"),
-            accepts_gaps: self.options.has("accept-gaps"),
-            follows_log_start: self.options.has("follow-log-start"),
-            keeps_deleted_records: self.options.has("keep-deleted-records"),
+            accepts_gaps: args.accept_gaps,
+            follows_log_start: args.follow_log_start,
+            keeps_deleted_records: args.keep_deleted_records,
             revocations: RevocationChoice {
-                undone_principals: parse_principals(self.options)?,
-                keeps_others: self.options.has("keep-revocations"),
+                undone_principals: args.undo_revocations.iter().cloned().collect(),
+                keeps_others: args.keep_revocations,
             },
-            new_topic_timeout: self.timeout,
-            comparison: match self.options.value("compare")? {
-                Some("all") => ComparisonScope::All,
-                Some("compacted") | None => ComparisonScope::Compacted,
-                Some("none") => ComparisonScope::None,
-                Some(_) => return Err(failure!("--compare must be all, compacted or none.")),
-            },
+            comparison: args.compare,
+            ..self.cutover_request(&args.target)
         };
-        let result = match action {
-            "create" => return Box::pin(self.create(&operator, name)).await,
-            "update" => return Box::pin(self.update(&operator, name)).await,
-            "cancel" => operator.cancel_promotion(&self.selection).await,
-            "pause" => operator.pause(&self.selection).await,
-            "resume" => Box::pin(self.resume(&operator)).await,
-            "promote" => match Box::pin(self.open_stored_source(&operator)).await {
-                Ok(source) => {
-                    operator
-                        .promote(source.client(), &request, show_progress(terminal))
-                        .await
-                }
-                Err(rejection) => Ok(rejection),
-            },
-            "failover" => operator.failover(&request).await,
-            _ => operator.delete().await,
-        };
-        Ok(result.unwrap_or_else(reject))
+        match Box::pin(self.open_stored_source(&operator, &args.source)).await {
+            Ok(source) => {
+                operator
+                    .promote(source.client(), &request, show_progress(terminal))
+                    .await
+            }
+            Err(rejection) => Ok(rejection),
+        }
     }
 
-    async fn create(&self, operator: &Operator, name: &str) -> Result<Outcome, Failure> {
-        let (mut settings, mut problems) = settings::parse(name, self.options, self.destination.io().clock.wall().0)?;
-        let source = match self.open_source(&settings.source, None).await {
+    pub(super) async fn fail_over(&self, target: &TargetArgs) -> Result<Outcome, OperationError> {
+        self.operator(&target.name)
+            .failover(&self.cutover_request(target))
+            .await
+    }
+
+    fn cutover_request(&self, target: &TargetArgs) -> CutoverRequest {
+        CutoverRequest {
+            selection: target.selection(),
+            is_dry_run: self.args.action.is_dry_run(),
+            new_topic_timeout: self.args.timeout,
+            ..CutoverRequest::default()
+        }
+    }
+
+    pub(super) async fn create(&self, args: &CreateArgs) -> Result<Outcome, OperationError> {
+        let operator = self.operator(&args.settings.name);
+        let (mut settings, mut problems) = settings::parse(args, self.destination.io().clock.wall().0);
+        let source = match self.open_source(&settings.source, &args.settings.file, None).await {
             Ok(source) => source,
             Err(rejection) => {
                 problems.extend(rejection.problems);
@@ -127,8 +110,8 @@ impl<'a> Session<'a> {
         settings.source_cluster_id = source.cluster_id().to_owned();
         let request = CreateRequest {
             settings,
-            is_reverse: self.options.has("reverse"),
-            is_dry_run: self.options.has("dry-run") || !problems.is_empty(),
+            is_reverse: args.reverse,
+            is_dry_run: args.settings.dry_run || !problems.is_empty(),
         };
         let outcome = operator.create(source.client(), request).await.unwrap_or_else(reject);
         if problems.is_empty() {
@@ -137,36 +120,37 @@ impl<'a> Session<'a> {
         Ok(Outcome::rejected([problems, outcome.problems].concat()))
     }
 
-    async fn update(&self, operator: &Operator, name: &str) -> Result<Outcome, Failure> {
-        let mirror = match operator.mirror().await {
-            Ok(mirror) => mirror,
-            Err(error) => return Ok(reject(error)),
-        };
+    pub(super) async fn update(&self, args: &UpdateArgs) -> Result<Outcome, OperationError> {
+        let operator = self.operator(&args.settings.name);
+        let mirror = operator.mirror().await?;
         let request = UpdateRequest {
-            settings: settings::parse_update(name, &mirror.definition, self.options)?,
+            settings: settings::parse_update(&mirror.definition, args),
             mirror,
-            acknowledges_gaps: self.options.has("acknowledge-gaps"),
-            is_dry_run: self.options.has("dry-run"),
+            acknowledges_gaps: args.acknowledge_gaps,
+            is_dry_run: args.settings.dry_run,
         };
         let mut source = None;
-        if request.changes_scope() || self.options.has_any(&["source", "source-config"]) {
+        let file = &args.settings.file;
+        if request.changes_scope() || args.settings.source.is_some() || file.source_config.is_some() {
             match self
-                .open_source(&request.settings.source, Some(&request.settings.source_cluster_id))
+                .open_source(
+                    &request.settings.source,
+                    file,
+                    Some(&request.settings.source_cluster_id),
+                )
                 .await
             {
                 Ok(opened) => source = Some(opened),
                 Err(rejection) => return Ok(rejection),
             }
         }
-        Ok(operator
-            .update(source.as_ref().map(Source::client), request)
-            .await
-            .unwrap_or_else(reject))
+        operator.update(source.as_ref().map(Source::client), request).await
     }
 
     /// Resumes topics, and waits until the metadata sync has re-created deleted copies. Until then, `status` omits them.
-    async fn resume(&self, operator: &Operator) -> Result<Outcome, OperationError> {
-        let mut outcome = operator.resume(&self.selection).await?;
+    pub(super) async fn resume(&self, target: &TargetArgs) -> Result<Outcome, OperationError> {
+        let operator = self.operator(&target.name);
+        let mut outcome = operator.resume(&target.selection()).await?;
         let mut missing: BTreeSet<String> = outcome.topics.iter().cloned().collect();
         let clock = &self.destination.io().clock;
         let start = clock.monotonic();
@@ -180,7 +164,7 @@ impl<'a> Session<'a> {
             if missing.is_empty() || status.mirror.definition.is_paused {
                 return Ok(outcome);
             }
-            if clock.monotonic().since(start) >= self.timeout.unwrap_or(DEFAULT_TIMEOUT) {
+            if clock.monotonic().since(start) >= self.args.timeout.unwrap_or(DEFAULT_TIMEOUT) {
                 break;
             }
             time::sleep(POLL_INTERVAL).await;
@@ -195,13 +179,18 @@ impl<'a> Session<'a> {
         Ok(outcome)
     }
 
-    pub(super) async fn verify(&self, name: &str, terminal: &mut Terminal<'_>) -> Verification {
-        let operator = self.operator(name);
+    pub(super) async fn verify(
+        &self,
+        target: &TargetArgs,
+        file: &SourceConfigArgs,
+        terminal: &mut Terminal<'_>,
+    ) -> Verification {
+        let operator = self.operator(&target.name);
         let progress = show_progress(terminal);
         let verification = Box::pin(async {
-            let source = self.open_stored_source(&operator).await?;
+            let source = self.open_stored_source(&operator, file).await?;
             operator
-                .verify(source.client(), &self.selection, progress)
+                .verify(source.client(), &target.selection(), progress)
                 .await
                 .map_err(reject)
         });
@@ -211,7 +200,7 @@ impl<'a> Session<'a> {
                 "the comparison timed out",
             )]))
         };
-        let result = match self.timeout {
+        let result = match self.args.timeout {
             Some(timeout) => time::timeout(timeout, verification).await.unwrap_or_else(timed_out),
             None => verification.await,
         };
@@ -221,17 +210,22 @@ impl<'a> Session<'a> {
         })
     }
 
-    async fn open_stored_source(&self, operator: &Operator) -> Result<Source, Outcome> {
+    async fn open_stored_source(&self, operator: &Operator, file: &SourceConfigArgs) -> Result<Source, Outcome> {
         let definition = operator.mirror().await.map_err(reject)?.definition;
-        self.open_source(&definition.source, Some(&definition.source_cluster_id))
+        self.open_source(&definition.source, file, Some(&definition.source_cluster_id))
             .await
     }
 
     /// Connects with `--source-config` if it is given, and otherwise to the address, without credentials.
-    async fn open_source(&self, location: &SourceLocation, cluster_id: Option<&str>) -> Result<Source, Outcome> {
+    async fn open_source(
+        &self,
+        location: &SourceLocation,
+        file: &SourceConfigArgs,
+        cluster_id: Option<&str>,
+    ) -> Result<Source, Outcome> {
         let io = self.destination.io();
         let tokens = TokenCache::default();
-        let result = match (self.source_config, location) {
+        let result = match (&file.source_config, location) {
             (Some(path), _) => Box::pin(Source::from_file(io, Path::new(path), &tokens, cluster_id)).await,
             (None, SourceLocation::Address(_)) => Box::pin(Source::open(io, location, "", &tokens, cluster_id)).await,
             (None, SourceLocation::File(_)) => Err(SourceError::Settings(vec![format!(
@@ -255,17 +249,6 @@ impl<'a> Session<'a> {
     }
 }
 
-/// Returns the arguments of `--undo-revocations`. They are not split at commas, which the names of certificates contain.
-fn parse_principals(options: &Options) -> Result<BTreeSet<String>, Failure> {
-    let parse = |principal: &str| {
-        if !principal.contains(':') {
-            bail_usage!("--undo-revocations takes a principal with its type, such as 'User:{principal}'");
-        }
-        Ok(principal.to_owned())
-    };
-    options.values("undo-revocations").map(parse).collect()
-}
-
 fn show_progress(terminal: &mut Terminal<'_>) -> impl FnMut(u64, u64) {
     let mut bar = None;
     move |offsets, total| {
@@ -275,7 +258,7 @@ fn show_progress(terminal: &mut Terminal<'_>) -> impl FnMut(u64, u64) {
     }
 }
 
-fn reject(error: OperationError) -> Outcome {
+pub(super) fn reject(error: OperationError) -> Outcome {
     Outcome::rejected(vec![error.into()])
 }
 

@@ -3,19 +3,15 @@
 use klamm_mirror::status::{Finding, FindingKind};
 use klamm_mirror::{Definition, SourceLocation};
 
-use crate::balance::number;
-use crate::failure::{Failure, bail, failure};
-use crate::options::Options;
+use super::args::{CreateArgs, SettingArgs, UpdateArgs};
+use crate::failure::{Failure, failure};
 
 /// Returns a definition without the source's cluster ID, and one problem for each option whose value it omits.
-pub(super) fn parse(name: &str, options: &Options, now_ms: i64) -> Result<(Definition, Vec<Finding>), Failure> {
-    let source = match (options.value("source")?, options.has("source-config")) {
-        (Some(servers), false) => SourceLocation::Address(servers.to_owned()),
-        (None, true) => SourceLocation::File(name.to_owned()),
-        _ => bail!("Specify either --source HOST:PORT or --source-config FILE."),
-    };
-    options.exclude("reverse", &["from"])?;
-    let start_time = options.value("from")?.map(|text| {
+pub(super) fn parse(args: &CreateArgs, now_ms: i64) -> (Definition, Vec<Finding>) {
+    // Clap requires `--source` or `--source-config`.
+    let file = SourceLocation::File(args.settings.name.clone());
+    let source = args.settings.source.clone().map_or(file, SourceLocation::Address);
+    let start_time = args.from.as_deref().map(|text| {
         parse_time(text, now_ms).ok_or_else(|| {
             failure!("--from must be a past time such as 2026-01-31T12:00:00Z, or an age such as 2h, not '{text}'.")
         })
@@ -23,30 +19,26 @@ pub(super) fn parse(name: &str, options: &Options, now_ms: i64) -> Result<(Defin
     let mut problems = Vec::new();
     let definition = Definition {
         start_time_ms: keep_valid(start_time.transpose(), &mut problems),
-
-        bytes_per_second_max: keep_valid(number(options, "throttle", 1..=1 << 50), &mut problems),
-        replication_factor: keep_valid(number(options, "replication-factor", 1..=i16::MAX), &mut problems),
-        ..select_objects(Definition::new(source, ""), options)
+        bytes_per_second_max: args.throttle,
+        ..apply(Definition::new(source, ""), &args.settings)
     };
-    Ok((definition, problems))
+    (definition, problems)
 }
 
 /// Returns the `stored` definition, in which each given option has replaced its setting.
-pub(super) fn parse_update(name: &str, stored: &Definition, options: &Options) -> Result<Definition, Failure> {
-    options.exclude("source", &["source-config"])?;
-    options.exclude("acls", &["no-acls"])?;
-    options.exclude("follow-log-start", &["no-follow-log-start"])?;
-    let mut definition = select_objects(stored.clone(), options);
-    if let Some(servers) = options.value("source")? {
-        definition.source = SourceLocation::Address(servers.to_owned());
-    } else if options.has("source-config") {
-        definition.source = SourceLocation::File(name.to_owned());
+pub(super) fn parse_update(stored: &Definition, args: &UpdateArgs) -> Definition {
+    let mut definition = apply(stored.clone(), &args.settings);
+    if let Some(servers) = &args.settings.source {
+        definition.source = SourceLocation::Address(servers.clone());
+    } else if args.settings.file.source_config.is_some() {
+        definition.source = SourceLocation::File(args.settings.name.clone());
     }
-    if let Some(rate) = number(options, "throttle", 0..=1_u64 << 50)? {
+    if let Some(rate) = args.throttle {
         definition.bytes_per_second_max = (rate > 0).then_some(rate);
     }
-    definition.replication_factor = number(options, "replication-factor", 1..=i16::MAX)?.or(stored.replication_factor);
-    Ok(definition)
+    definition.syncs_acls &= !args.no_acls;
+    definition.follows_log_start &= !args.no_follow_log_start;
+    definition
 }
 
 fn keep_valid<T>(value: Result<Option<T>, Failure>, problems: &mut Vec<Finding>) -> Option<T> {
@@ -56,34 +48,27 @@ fn keep_valid<T>(value: Result<Option<T>, Failure>, problems: &mut Vec<Finding>)
     })
 }
 
-/// Applies the given patterns and switches.
-fn select_objects(mut definition: Definition, options: &Options) -> Definition {
-    for (name, patterns) in [
-        ("topics", &mut definition.topics.include),
-        ("exclude-topics", &mut definition.topics.exclude),
-        ("groups", &mut definition.groups.include),
-        ("exclude-groups", &mut definition.groups.exclude),
-        ("follow-log-start-topics", &mut definition.log_start_topics.include),
-        ("ignore-log-start-topics", &mut definition.log_start_topics.exclude),
+/// Applies the given patterns, switches and replication factor.
+fn apply(mut definition: Definition, args: &SettingArgs) -> Definition {
+    for (lists, patterns) in [
+        (&args.topics, &mut definition.topics.include),
+        (&args.exclude_topics, &mut definition.topics.exclude),
+        (&args.groups, &mut definition.groups.include),
+        (&args.exclude_groups, &mut definition.groups.exclude),
+        (&args.follow_log_start_topics, &mut definition.log_start_topics.include),
+        (&args.ignore_log_start_topics, &mut definition.log_start_topics.exclude),
     ] {
-        if options.has(name) {
-            *patterns = options
-                .values(name)
-                .flat_map(split_patterns)
+        if !lists.is_empty() {
+            *patterns = lists
+                .iter()
+                .flat_map(|list| split_patterns(list))
                 .map(str::to_owned)
                 .collect();
         }
     }
-    for (on, off, switch) in [
-        ("acls", "no-acls", &mut definition.syncs_acls),
-        (
-            "follow-log-start",
-            "no-follow-log-start",
-            &mut definition.follows_log_start,
-        ),
-    ] {
-        *switch = options.has(on) || (*switch && !options.has(off));
-    }
+    definition.syncs_acls |= args.acls;
+    definition.follows_log_start |= args.follow_log_start;
+    definition.replication_factor = args.replication_factor.or(definition.replication_factor);
     definition
 }
 

@@ -8,18 +8,17 @@ use klamm_mirror::{Definition, TopicState};
 use klamm_mirror_runtime::operations::{OperationError, Operator};
 use serde_json::{Value, json};
 
+use super::args::{MirrorArgs, StatusArgs};
 use super::output::{UNKNOWN, exit_with, list_findings, print_lines};
 use super::session::Session;
-use crate::balance::{first_rows, number};
+use crate::balance::first_rows;
 use crate::failure::{Failure, Outcome, bail};
 use crate::json_output;
-use crate::options::Options;
 use crate::progress_bar::ProgressBar;
 use crate::terminal::{Terminal, printable};
 
-pub(super) async fn run(session: &Session<'_>, name: Option<&String>, terminal: &mut Terminal<'_>) -> Outcome {
-    let lag_max = number(session.options, "max-lag", 0..=u64::MAX)?.unwrap_or(0);
-    let names = match name {
+pub(super) async fn run(session: &Session<'_>, query: &StatusArgs, terminal: &mut Terminal<'_>) -> Outcome {
+    let names = match &query.name {
         Some(name) => vec![name.clone()],
         None => match Operator::list(session.destination.clone()).await {
             Ok(names) => names,
@@ -27,25 +26,31 @@ pub(super) async fn run(session: &Session<'_>, name: Option<&String>, terminal: 
         },
     };
     let operators: Vec<Operator> = names.iter().map(|name| session.operator(name)).collect();
-    if session.options.has("wait") {
-        return Box::pin(wait(session, &operators, lag_max, terminal)).await;
+    if query.wait {
+        return Box::pin(wait(session, &operators, query, terminal)).await;
     }
-    match observe(session, &operators).await {
-        Ok(mirrors) => print(&mirrors, session.options, terminal),
+    match observe(query, &operators).await {
+        Ok(mirrors) => print(&mirrors, session.args, terminal),
         Err(error) => report_error(error, terminal),
     }
 }
 
-async fn observe(session: &Session<'_>, operators: &[Operator]) -> Result<Vec<MirrorStatus>, OperationError> {
+async fn observe(query: &StatusArgs, operators: &[Operator]) -> Result<Vec<MirrorStatus>, OperationError> {
+    let selection = query.topics.clone().unwrap_or_default();
     let mut mirrors = Vec::new();
     for operator in operators {
-        mirrors.push(Box::pin(operator.status(&session.selection)).await?);
+        mirrors.push(Box::pin(operator.status(&selection)).await?);
     }
     Ok(mirrors)
 }
 
 /// Waits until the mirrors have caught up, or cannot do so without the operator.
-async fn wait(session: &Session<'_>, operators: &[Operator], lag_max: u64, terminal: &mut Terminal<'_>) -> Outcome {
+async fn wait(
+    session: &Session<'_>,
+    operators: &[Operator],
+    query: &StatusArgs,
+    terminal: &mut Terminal<'_>,
+) -> Outcome {
     if operators.is_empty() {
         bail!("The cluster has no mirror to wait for.");
     }
@@ -56,8 +61,8 @@ async fn wait(session: &Session<'_>, operators: &[Operator], lag_max: u64, termi
     let mut was_synced = false;
     loop {
         let waited = terminal.io.clock.monotonic().since(start);
-        let is_late = session.timeout.is_some_and(|timeout| waited >= timeout);
-        let mirrors = match observe(session, operators).await {
+        let is_late = session.args.timeout.is_some_and(|timeout| waited >= timeout);
+        let mirrors = match observe(query, operators).await {
             Ok(mirrors) => mirrors,
             Err(error) if is_late || !error.is_transient() => return report_error(error, terminal),
             Err(_) => {
@@ -67,7 +72,7 @@ async fn wait(session: &Session<'_>, operators: &[Operator], lag_max: u64, termi
         };
         let topics = mirrors.iter().flat_map(MirrorStatus::read_only_topics);
         let topics: Vec<&TopicStatus> = topics.collect();
-        let is_caught_up = topics.iter().all(|topic| has_caught_up(topic, lag_max, waited));
+        let is_caught_up = topics.iter().all(|topic| has_caught_up(topic, query.max_lag, waited));
         let is_halted = topics.iter().any(|topic| topic.entry.state != TopicState::Mirroring);
         let health = worst_health(&mirrors);
         // Copying continues after a gap, so a gap affects only the exit code.
@@ -83,7 +88,7 @@ async fn wait(session: &Session<'_>, operators: &[Operator], lag_max: u64, termi
             is_caught_up && (has_only_gaps || waited >= *caught_up_since.get_or_insert(waited) + SYNC_WAIT_MAX);
         if is_settled || is_halted || is_late || has_failure {
             drop(progress);
-            let outcome = print(&mirrors, session.options, terminal);
+            let outcome = print(&mirrors, session.args, terminal);
             if is_caught_up || health == Health::Failed {
                 return outcome;
             }
@@ -142,13 +147,13 @@ fn report_error(error: OperationError, terminal: &mut Terminal<'_>) -> Outcome {
 }
 
 /// Prints the mirrors, and returns the exit code of their health.
-fn print(mirrors: &[MirrorStatus], options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
-    if options.has("json") {
+fn print(mirrors: &[MirrorStatus], args: &MirrorArgs, terminal: &mut Terminal<'_>) -> Outcome {
+    if args.json {
         json_output::print_list("mirrors", mirrors.iter().map(mirror_json), terminal)?;
     } else if mirrors.is_empty() {
         terminal.print_checked("The cluster has no mirror.\n")?;
     } else {
-        let screens: Vec<Vec<String>> = mirrors.iter().map(|status| format_mirror(status, options)).collect();
+        let screens: Vec<Vec<String>> = mirrors.iter().map(|status| format_mirror(status, args)).collect();
         print_lines(&screens.join(&String::new()), terminal)?;
     }
     match worst_health(mirrors) {
@@ -158,7 +163,7 @@ fn print(mirrors: &[MirrorStatus], options: &Options, terminal: &mut Terminal<'_
     }
 }
 
-fn format_mirror(status: &MirrorStatus, options: &Options) -> Vec<String> {
+fn format_mirror(status: &MirrorStatus, args: &MirrorArgs) -> Vec<String> {
     let definition = &status.mirror.definition;
     let health = match status.health() {
         Health::Ok if status.mirror.is_closed && status.read_only_topics().next().is_none() => "stopped",
@@ -179,11 +184,11 @@ fn format_mirror(status: &MirrorStatus, options: &Options) -> Vec<String> {
             topic.lag().records.map(std::cmp::Reverse),
         )
     });
-    let is_verbose = options.has("verbose");
+    let is_verbose = args.verbose;
     let head = ["TOPIC", "STATE", "PARTITIONS", "LAG", "LAG-SECONDS"];
     lines.extend(first_rows(head, topics.into_iter().map(format_topic), is_verbose));
-    lines.extend(list_findings("Problem", &status.problems, options));
-    lines.extend(list_findings("Note", &status.notes, options));
+    lines.extend(list_findings("Problem", &status.problems, args));
+    lines.extend(list_findings("Note", &status.notes, args));
     lines
 }
 

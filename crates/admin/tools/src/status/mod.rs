@@ -16,84 +16,53 @@ mod verdict;
 use std::time::Duration;
 
 use klamm_client::{ClientConfig, ClientError, EndpointKind};
-use klamm_config::Properties;
 use klamm_io::time;
 
 use self::report::{ClusterStatus, StopRequest};
 use self::verdict::Verdict;
+use crate::connection::{ClusterTarget, ConnectionArgs};
 use crate::failure::{Failure, Outcome};
-use crate::options::{Opt, Options, flag, integer, text};
 use crate::terminal::{Terminal, printable};
-use crate::{admin, client_properties, java, json_output, properties};
+use crate::{admin, java, json_output, value_parsers};
 
 pub use probe::{ClusterProbe, ClusterSettings};
 
-pub(crate) const OPTIONS: &[Opt] = &[
-    text(
-        "bootstrap-server",
-        "HOST1:PORT1,...",
-        "The brokers to connect to. (default: the selected profile, or localhost:9092)",
-    ),
-    text(
-        "command-config",
-        "config file",
-        "A properties file for the admin client.",
-    ),
-    flag(
-        "wait-healthy",
-        "Wait until the cluster is healthy and, with --safe-to-stop, until the node is safe to stop.",
-    ),
-    integer("timeout", "seconds", "How long --wait-healthy waits. (default: 600)"),
-    integer(
-        "safe-to-stop",
-        "node ID",
-        "Exit with 0 only if every partition and the quorum stay writable without this node.",
-    ),
-    flag(
-        "accept-downtime",
-        "With --safe-to-stop, accept outages that are unavoidable because there are too few replicas or voters.",
-    ),
-    integer(
-        "in-sync",
-        "node ID",
-        "Exit with 0 only if this node is running and all its replicas are in sync, whatever the state of other nodes.",
-    ),
-    flag("json", "Print the status as JSON."),
-];
+#[derive(clap::Args)]
+pub(crate) struct StatusArgs {
+    /// Wait until the cluster is healthy and, with --safe-to-stop, until the node is safe to stop
+    #[arg(long)]
+    wait_healthy: bool,
+    /// How long --wait-healthy waits
+    #[arg(long, value_name = "SECONDS", default_value = "600", value_parser = value_parsers::seconds(), requires = "wait_healthy")]
+    timeout: Duration,
+    /// Exit with 0 only if every partition and the quorum stay writable without this node
+    #[arg(long, value_name = "NODE_ID")]
+    safe_to_stop: Option<i32>,
+    /// With --safe-to-stop, accept outages that are unavoidable because there are too few replicas or voters
+    #[arg(long, requires = "safe_to_stop")]
+    accept_downtime: bool,
+    /// Exit with 0 only if this node is running and all its replicas are in sync, whatever the state of other nodes
+    #[arg(long, value_name = "NODE_ID", conflicts_with_all = ["wait_healthy", "timeout", "safe_to_stop", "accept_downtime"])]
+    in_sync: Option<i32>,
+    /// Print the status as JSON
+    #[arg(long)]
+    json: bool,
+}
 
-const ABOUT: &str = "Shows the brokers, the quorum, the partitions and the disks of a cluster. Exits with 0 if the cluster \
-                     is healthy or the node is safe to stop, with 2 if not or if that is unknown, and with 1 after an error.";
+pub(crate) const NOTES: &str = "Exits with 0 if the cluster is healthy or the node is safe to stop, with 2 if not or if that is \
+                                unknown, and with 1 after an error.";
 
-pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome {
-    let options = Options::parse_own(OPTIONS, args)?;
-    // Unlike Kafka's tools, this tool also runs without arguments.
-    if !args.is_empty() {
-        options.handle_help_and_version(ABOUT, terminal)?;
-    }
-    if let Some(operand) = options.operands().first() {
-        return Err(Failure::usage(format!("Unexpected argument '{operand}'")));
-    }
-    for (option, required) in [("timeout", "wait-healthy"), ("accept-downtime", "safe-to-stop")] {
-        if options.has(option) && !options.has(required) {
-            return Err(Failure::message(format!("--{option} requires --{required}.")));
-        }
-    }
-    let in_sync_node: Option<i32> = options.number("in-sync")?;
-    if in_sync_node.is_some() && (options.has("wait-healthy") || options.has("safe-to-stop")) {
-        let message = "--in-sync cannot be combined with --wait-healthy or --safe-to-stop.";
-        return Err(Failure::message(message));
-    }
-    let stop = options.number("safe-to-stop")?.map(|node| StopRequest {
+pub(crate) async fn run(args: &StatusArgs, connection: &ConnectionArgs, terminal: &mut Terminal<'_>) -> Outcome {
+    let stop = args.safe_to_stop.map(|node| StopRequest {
         node,
-        accepts_downtime: options.has("accept-downtime"),
+        accepts_downtime: args.accept_downtime,
     });
-    let timeout = Duration::from_secs(options.number::<u32>("timeout")?.map_or(WAIT_SECONDS, u64::from));
-    let servers = options.value("bootstrap-server")?.unwrap_or_default();
-    let properties = properties::from_option(&options, "command-config", terminal)?;
-    let config = client_config(terminal, servers, &properties)?;
-    let waits = options.has("wait-healthy");
+    let waits = args.wait_healthy;
+    let target = connection.resolve(terminal)?;
+    let servers = &target.servers;
+    let config = client_config(&target, waits, terminal)?;
     let status = if waits {
-        wait_until_healthy(&config, stop, timeout, terminal).await
+        wait_until_healthy(&config, stop, args.timeout, terminal).await
     } else {
         ClusterStatus::read(&terminal.io, &config, stop).await
     };
@@ -107,12 +76,12 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
             stop.node
         )));
     }
-    if options.has("json") {
+    if args.json {
         json_output::print(&serde_json::to_value(&status).map_err(std::io::Error::from)?, terminal)?;
     } else {
         terminal.print_checked(screen::render(&status))?;
     }
-    if let Some(node) = in_sync_node {
+    if let Some(node) = args.in_sync {
         return report_in_sync(&status, node, terminal);
     }
     let needs_health = waits || stop.is_none();
@@ -134,14 +103,14 @@ fn report_in_sync(status: &ClusterStatus, node: i32, terminal: &mut Terminal<'_>
 }
 
 /// Builds a client configuration whose default timeouts are short, because the tool often runs while nodes are down.
-fn client_config(terminal: &Terminal<'_>, servers: &str, properties: &Properties) -> Result<ClientConfig, Failure> {
-    let mut properties = client_properties::prepare(terminal, properties)?;
+fn client_config(target: &ClusterTarget, waits: bool, terminal: &Terminal<'_>) -> Result<ClientConfig, Failure> {
+    let mut properties = target.prepare_properties(waits, terminal)?;
     for (key, default) in [("request.timeout.ms", "10000"), ("default.api.timeout.ms", "3000")] {
         if !properties.contains(key) {
             properties.set(key, default);
         }
     }
-    let mut config = admin::client_config(&terminal.io, servers, EndpointKind::Brokers, &properties)?;
+    let mut config = admin::client_config(&terminal.io, &target.servers, EndpointKind::Brokers, &properties)?;
     // The status itself reports the brokers that do not respond.
     config.on_outage = None;
     Ok(config)
@@ -191,6 +160,5 @@ async fn wait_until_healthy(
 
 /// The exit code for a cluster that is not healthy, a node that is not safe to stop, and an unknown verdict.
 const NOT_HEALTHY: u8 = 2;
-const WAIT_SECONDS: u64 = 600;
 const POLL_INTERVAL_MIN: Duration = Duration::from_secs(1);
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(10);

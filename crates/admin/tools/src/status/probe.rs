@@ -36,7 +36,7 @@ impl ClusterProbe {
         let mut err = Vec::new();
         let terminal = Terminal::in_memory(&mut out, &mut err, io.clone());
         let target = connection.resolve(&terminal).map_err(|failure| failure.to_string())?;
-        let config = client_config(&terminal, &target.servers, &target.properties);
+        let config = client_config(&target, true, &terminal);
         Ok(Self {
             name: target.to_string(),
             io: io.clone(),

@@ -1,4 +1,4 @@
-//! `klamm acl`: lists, creates and deletes ACLs.
+//! `klamm acl`: lists, creates and deletes ACLs, and explains their decisions.
 
 use std::collections::BTreeSet;
 
@@ -6,13 +6,15 @@ use klamm_authorizer::{
     Acl, AclFilter, CLUSTER_NAME, Operation, PatternType, PermissionType, ResourceType, WILDCARD, check_principal,
     java_host_address,
 };
-use klamm_client::Admin;
 use klamm_client::acl_requests::ACLS_PER_REQUEST_MAX;
+use klamm_client::{Admin, EndpointKind};
 
 use super::output::{Columns, Output, format_table};
 use super::session::explain_change;
 use super::{Actions, Session};
+use crate::acls::explain::{self, ExplainArgs};
 use crate::acls::to_json;
+use crate::connection::ConnectionArgs;
 use crate::failure::{Failure, Outcome, bail};
 use crate::terminal::Terminal;
 
@@ -33,6 +35,8 @@ pub(super) enum Action {
         #[arg(short, long)]
         yes: bool,
     },
+    /// Show which ACL allows or denies an operation
+    Explain(ExplainArgs),
 }
 
 #[derive(clap::Args)]
@@ -61,6 +65,26 @@ pub(super) struct Selection {
     /// The client's IP address, or a range such as 10.0.0.0/8 [default: any]
     #[arg(long)]
     host: Option<String>,
+}
+
+/// Opens a session with the brokers, or with the controllers of `--bootstrap-controller`.
+pub(super) fn open_session(
+    action: &Action,
+    connection: &ConnectionArgs,
+    terminal: &Terminal<'_>,
+) -> Result<Session, Failure> {
+    let Action::Explain(ExplainArgs {
+        bootstrap_controller: Some(controllers),
+        ..
+    }) = action
+    else {
+        return Session::open(connection, terminal);
+    };
+    let connection = ConnectionArgs {
+        bootstrap_server: Some(controllers.clone()),
+        ..connection.clone()
+    };
+    Session::for_endpoints(connection.resolve(terminal)?, EndpointKind::Controllers, terminal)
 }
 
 pub(super) async fn run(args: &Actions<Action>, session: &Session, terminal: &mut Terminal<'_>) -> Outcome {
@@ -100,6 +124,8 @@ pub(super) async fn run(args: &Actions<Action>, session: &Session, terminal: &mu
             }
             output.print("acls", &items, &[format!("Deleted {count}.\n")])
         }
+        Action::Explain(_) if args.json => bail!("`klamm acl explain` has no JSON output. Omit --json."),
+        Action::Explain(question) => explain::run(question, admin, output.terminal).await,
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use klamm_io::time;
 
-use super::{Session, select_tool, singular, topic, user, verb_commands};
+use super::{Session, select_tool, topic, user, verb_commands, verb_name};
 use crate::catalog::Tool;
 use crate::connection::ConnectionArgs;
 use crate::connection::profiles::ProfileStore;
@@ -47,7 +47,7 @@ fn next_value_name(words: &[String], terminal: &Terminal<'_>) -> Option<String> 
             .map(str::to_uppercase);
     }
     let root = verb_commands().ignore_errors(true);
-    let line = ["klamm", singular(first)]
+    let line = ["klamm", verb_name(first)]
         .into_iter()
         .chain(rest.iter().map(String::as_str))
         .chain([MARKER]);

@@ -1,7 +1,7 @@
-//! The short commands for daily work, such as `klamm topic list`.
+//! The verbs: the commands that Kafka does not have, such as `klamm topic list` and `klamm status`. Clap parses them.
 //!
 //! Unlike Kafka's tools, they take names as operands and never as patterns, print errors to standard error, and exit with 0
-//! only after a success.
+//! only after a success. An invalid command line exits with 1 instead of clap's 2, which several verbs use for a verdict.
 
 mod acl;
 mod completion;
@@ -24,10 +24,12 @@ use klamm_record_text::units;
 
 pub(crate) use self::internal_topics::reject_internal;
 pub(crate) use self::session::Session;
+use crate::backup::{export, import};
 use crate::connection::{ConnectionArgs, is_kafka_script};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, failure};
 use crate::records::{consume, copy, produce};
 use crate::terminal::Terminal;
+use crate::{balance, brokers, lag, mirror, status};
 
 #[derive(Parser)]
 #[command(name = "klamm", disable_help_subcommand = true)]
@@ -50,7 +52,7 @@ enum Verb {
     /// Manage SCRAM users and their passwords
     #[command(after_help = user::EXAMPLES)]
     User(WithConnection<Actions<user::Action>>),
-    /// List, grant and revoke permissions
+    /// List, grant, revoke and explain permissions
     #[command(after_help = acl::EXAMPLES)]
     Acl(WithConnection<Actions<acl::Action>>),
     /// Register, check and delete schemas
@@ -59,6 +61,25 @@ enum Verb {
     /// Save and select a cluster's address and credentials
     #[command(after_help = profile::EXAMPLES)]
     Profile(Actions<profile::Action>),
+    /// Show the health of the brokers, the quorum, the partitions and the disks, or wait for it
+    #[command(after_help = status::NOTES)]
+    Status(WithConnection<status::StatusArgs>),
+    /// Show consumer lag in records and in seconds
+    Lag(WithConnection<lag::LagArgs>),
+    /// Spread replicas and leaders evenly over the brokers and their disks
+    #[command(after_help = balance::NOTES, mut_subcommands(|action| action.after_help(balance::NOTES)))]
+    Balance(WithConnection<balance::BalanceArgs>),
+    /// Decommission a broker or a log directory, or put a broker into maintenance
+    #[command(after_help = balance::NOTES, mut_subcommands(|action| action.after_help(balance::NOTES)))]
+    Brokers(WithConnection<brokers::BrokersArgs>),
+    /// Copy the topics of another cluster with their offsets, and cut over to them
+    #[command(after_help = mirror::NOTES, mut_subcommands(|action| action.after_help(mirror::NOTES)))]
+    Mirror(WithConnection<mirror::MirrorArgs>),
+    /// Back up the topics, schemas, configs, ACLs, quotas and group offsets of a cluster
+    #[command(arg_required_else_help = true)]
+    Export(WithConnection<export::ExportArgs>),
+    /// Add the topics, schemas, configs, ACLs, quotas and group offsets of a backup to a cluster
+    Import(WithConnection<import::ImportArgs>),
 }
 
 #[derive(Args)]
@@ -85,22 +106,23 @@ pub fn verb_commands() -> clap::Command {
 
 /// Returns whether `word` is the singular or the plural name of a verb, or the command that completion scripts call.
 pub fn is_verb(word: &str) -> bool {
-    word == COMPLETE || Verb::has_subcommand(singular(word))
+    word == COMPLETE || Verb::has_subcommand(verb_name(word))
 }
 
 /// Returns the name of the tool with Kafka's syntax that a command line is for, or `None` if it is for a verb.
 pub(crate) fn select_tool<'a>(word: &'a str, args: &[String], terminal: &Terminal<'_>) -> Option<&'a str> {
-    let (tool, has_action): (_, fn(&str) -> bool) = match singular(word) {
+    let (tool, has_action): (_, fn(&str) -> bool) = match verb_name(word) {
         "topic" => ("topics", topic::Action::has_subcommand),
         "group" => ("groups", group::Action::has_subcommand),
         "acl" => ("acls", acl::Action::has_subcommand),
         _ => return Some(word).filter(|word| !is_verb(word)),
     };
-    let is_for_tool = match first_own_argument(args) {
+    let is_for_tool = match find_own_argument(args).map(|index| args[index].as_str()) {
+        Some("explain") if tool == "acls" => false,
         _ if is_kafka_script(&terminal.io) => true,
         Some(first) if has_action(first) => false,
         None | Some("--help" | "-h") => word == tool,
-        Some(first) if first.starts_with('-') || first == "explain" => true,
+        Some(first) if first.starts_with('-') => true,
         // Kafka's tools ignore a stray word before their options.
         Some(_) => word == tool && args.iter().any(|arg| arg.starts_with('-')),
     };
@@ -111,9 +133,7 @@ pub(crate) async fn run(word: &str, args: &[String], terminal: &mut Terminal<'_>
     if word == COMPLETE {
         return completion::run(args, terminal).await;
     }
-    let words = ["klamm", singular(word)]
-        .into_iter()
-        .chain(args.iter().map(String::as_str));
+    let words = ["klamm", verb_name(word)].into_iter().chain(move_action_first(args));
     match Verb::try_parse_from(words) {
         Ok(Verb::Produce(command)) => command.run(produce::run, terminal).await,
         Ok(Verb::Consume(command)) => command.run(consume::run, terminal).await,
@@ -121,14 +141,27 @@ pub(crate) async fn run(word: &str, args: &[String], terminal: &mut Terminal<'_>
         Ok(Verb::Topic(command)) => command.run(topic::run, terminal).await,
         Ok(Verb::Group(command)) => command.run(group::run, terminal).await,
         Ok(Verb::User(command)) => command.run(user::run, terminal).await,
-        Ok(Verb::Acl(command)) => command.run(acl::run, terminal).await,
+        Ok(Verb::Acl(command)) => {
+            let session = acl::open_session(&command.args.action, &command.connection, terminal)?;
+            command.run_in(&session, acl::run, terminal).await
+        }
         Ok(Verb::Schema(command)) => command.run(schema::run, terminal).await,
         Ok(Verb::Profile(command)) => Box::pin(profile::run(&command, terminal)).await,
+        Ok(Verb::Status(command)) => Box::pin(status::run(&command.args, &command.connection, terminal)).await,
+        Ok(Verb::Lag(command)) => Box::pin(lag::run(&command.args, &command.connection, terminal)).await,
+        Ok(Verb::Balance(command)) => Box::pin(balance::run(&command.args, &command.connection, terminal)).await,
+        Ok(Verb::Brokers(command)) => Box::pin(brokers::run(&command.args, &command.connection, terminal)).await,
+        Ok(Verb::Mirror(command)) => Box::pin(mirror::run(&command.args, &command.connection, terminal)).await,
+        Ok(Verb::Export(command)) => Box::pin(export::run(&command.args, &command.connection, terminal)).await,
+        Ok(Verb::Import(command)) => Box::pin(import::run(&command.args, &command.connection, terminal)).await,
         Err(error) if error.use_stderr() => {
-            let hint = usage_hint(singular(word), args).unwrap_or_default();
+            let hint = usage_hint(verb_name(word), args).unwrap_or_default();
             Err(Failure::message(format!("{error}{hint}").trim_end()))
         }
-        Err(help) => terminal.print_checked(help),
+        Err(help) if requests_help(args) => terminal.print_checked(help),
+        Err(help) => Err(failure!(
+            "{help}\nerror: '-h' prints this help and takes no value, so the command did not run"
+        )),
     }
 }
 
@@ -139,9 +172,25 @@ impl<T: Args> WithConnection<T> {
         terminal: &mut Terminal<'_>,
     ) -> Outcome {
         let session = Session::open(&self.connection, terminal)?;
-        let outcome = Box::pin(verb(&self.args, &session, terminal)).await;
+        self.run_in(&session, verb, terminal).await
+    }
+
+    async fn run_in(
+        &self,
+        session: &Session,
+        verb: impl AsyncFnOnce(&T, &Session, &mut Terminal<'_>) -> Outcome,
+        terminal: &mut Terminal<'_>,
+    ) -> Outcome {
+        let outcome = Box::pin(verb(&self.args, session, terminal)).await;
         outcome.map_err(|failure| session.explain(failure))
     }
+}
+
+/// Returns whether the help is intended. Clap also prints it for `-h HOST` and `-healthy`, which must not exit with 0.
+pub fn requests_help(args: &[String]) -> bool {
+    let is_followed_by_value = |index: usize| args.get(index + 1).is_some_and(|next| !next.starts_with('-'));
+    let mut words = args.iter().enumerate();
+    words.any(|(index, word)| word == "--help" || (word == "-h" && !is_followed_by_value(index)))
 }
 
 /// Returns the equivalent of an invalid command line that is valid in rpk or kcat.
@@ -161,18 +210,32 @@ fn usage_hint(verb: &str, args: &[String]) -> Option<&'static str> {
     })
 }
 
-fn singular(word: &str) -> &str {
+/// Returns the name under which clap knows a verb, which the user may have written in the plural.
+fn verb_name(word: &str) -> &str {
+    if Verb::has_subcommand(word) {
+        return word;
+    }
     word.strip_suffix('s').unwrap_or(word)
 }
 
-/// Skips the options that can precede an action.
-fn first_own_argument(args: &[String]) -> Option<&str> {
-    let mut words = args.iter().map(String::as_str);
-    while let Some(word) = words.next() {
+/// Moves an action before the options that precede it. Clap would silently drop those that are repeated after it, such as `-X`.
+fn move_action_first(args: &[String]) -> Vec<&str> {
+    let mut words = Vec::from_iter(args.iter().map(String::as_str));
+    if let Some(index) = find_own_argument(args).filter(|index| !args[*index].starts_with('-')) {
+        words[..=index].rotate_right(1);
+    }
+    words
+}
+
+/// Returns the index of the first argument after the options that can precede an action.
+fn find_own_argument(args: &[String]) -> Option<usize> {
+    let mut words = args.iter().map(String::as_str).enumerate();
+    while let Some((index, word)) = words.next() {
+        let name = word.split('=').next()?;
         if CONNECTION_OPTIONS.contains(&word) {
             words.next();
-        } else if word != "--json" && !CONNECTION_OPTIONS.contains(&word.split('=').next()?) {
-            return Some(word);
+        } else if word != "--json" && !word.starts_with("-X") && !CONNECTION_OPTIONS.contains(&name) {
+            return Some(index);
         }
     }
     None

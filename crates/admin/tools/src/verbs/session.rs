@@ -11,7 +11,7 @@ use crate::connection::{ClusterTarget, ConnectionArgs, DEFAULT_SERVERS};
 use crate::failure::{Failure, Outcome, bail, failure};
 use crate::registry_locator::{Discovery, RegistryLocator};
 use crate::terminal::{Terminal, printable};
-use crate::{client_properties, java, properties};
+use crate::{java, properties};
 
 pub(crate) struct Session {
     pub(crate) admin: Admin,
@@ -26,17 +26,24 @@ impl Session {
     }
 
     pub(super) fn new(target: ClusterTarget, terminal: &Terminal<'_>) -> Result<Self, Failure> {
+        Self::for_endpoints(target, EndpointKind::Brokers, terminal)
+    }
+
+    pub(super) fn for_endpoints(
+        target: ClusterTarget,
+        kind: EndpointKind,
+        terminal: &Terminal<'_>,
+    ) -> Result<Self, Failure> {
         if !target.servers.contains(':') {
             bail!(
                 "The address {:?} has no port. Use HOST:PORT, such as localhost:9092.",
                 target.servers
             );
         }
-        let mut properties = client_properties::prepare(terminal, &target.properties)?;
-        admin::fail_fast(&mut properties);
+        let mut properties = target.prepare_properties(false, terminal)?;
         properties::set_default(&mut properties, "client.id", "klamm");
         properties::set_default(&mut properties, "default.api.timeout.ms", "15000");
-        let config = admin::client_config(&terminal.io, &target.servers, EndpointKind::Brokers, &properties)?;
+        let config = admin::client_config(&terminal.io, &target.servers, kind, &properties)?;
         Ok(Self {
             admin: Admin::new(Client::new(terminal.io.clone(), config)),
             properties,
