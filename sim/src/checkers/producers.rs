@@ -92,19 +92,16 @@ pub fn check_rejected_retry(world: &World, previous: Option<PreviousBatch>, late
         return;
     };
     // The stored batch may be only in remote storage, or lost in a hole that later batches follow.
-    if !world.swarm.operations.tiering && !world.history.has_gaps(previous.key) && keeps_checksums(world, previous.key)
-    {
+    if !world.swarm.operations.tiering && !world.history.has_gaps(previous.key) && keeps_codec(world, previous.key) {
         let description = format!("the retry (with {later_count} later batches sent) of the batch");
         report(world, previous, &description, &ProduceOutcome::Rejected(code));
     }
 }
 
-/// Returns whether a retry has the checksum of its original. Otherwise, the leader rejects it as Kafka does.
-fn keeps_checksums(world: &World, key: PartitionKey) -> bool {
-    let name = world.history.lock().partitions[&key].named.topic.to_string();
-    let mut topics = world.topics.possible(&name).into_iter().flatten();
-    let has_append_time = topics.any(|topic| topic.configs.values().any(|value| value == "LogAppendTime"));
-    !has_append_time && !world.history.lock().recompressed.contains(&name)
+/// Returns whether a retry is stored with the codec of its original. Otherwise, the leader rejects it as Kafka does.
+fn keeps_codec(world: &World, key: PartitionKey) -> bool {
+    let history = world.history.lock();
+    !history.recompressed.contains(&*history.partitions[&key].named.topic)
 }
 
 /// Returns whether `code` concerns producer state rather than the topic or its configuration.

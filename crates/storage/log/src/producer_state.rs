@@ -240,6 +240,11 @@ impl BatchMetadata {
     }
 }
 
+/// Sequence numbers wrap, so the half of them that precedes `second` counts as earlier.
+pub(crate) fn is_before(first: Sequence, second: Sequence) -> bool {
+    (1..i32::MAX / 2).contains(&second.plus(first.0.saturating_neg()).0)
+}
+
 /// Kafka's `NUM_BATCHES_TO_RETAIN`: the maximum number of batches that a producer has in flight.
 const BATCHES_RETAINED: usize = 5;
 

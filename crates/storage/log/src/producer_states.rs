@@ -15,7 +15,7 @@ use crate::lazy_box::initial_value;
 use crate::producer_append::ProducerAppend;
 use crate::producer_count::{CountedProducers, ProducerCount};
 use crate::producer_snapshot::ProducerEntry;
-use crate::producer_state::ProducerState;
+use crate::producer_state::{ProducerState, is_before};
 
 /// A transaction whose marker is in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -177,9 +177,8 @@ impl ProducerStates {
     pub fn retry_search_end(&self, batch: &BatchHeader) -> Option<Offset> {
         let state = self.get(batch.producer_id())?;
         let oldest = state.batches().next()?;
-        // Sequence numbers wrap, so the half of them before the oldest batch counts as earlier.
-        let distance = oldest.base_sequence().plus(batch.last_sequence().0.saturating_neg());
-        let is_earlier = state.producer_epoch == batch.producer_epoch() && (1..i32::MAX / 2).contains(&distance.0);
+        let is_earlier =
+            state.producer_epoch == batch.producer_epoch() && is_before(batch.last_sequence(), oldest.base_sequence());
         is_earlier.then(|| oldest.first_offset())
     }
 

@@ -8,7 +8,7 @@ use klamm_builders::batches;
 use klamm_io::sim::{DiskOp, Fault, FaultKind};
 use klamm_log::TruncationReason::LeaderEnd;
 use klamm_log::{AppendOrigin, LeaderAppend, LogConfig, LogError, OpenState};
-use klamm_records::{BatchHeader, TimestampType};
+use klamm_records::{BatchBuilder, BatchHeader, Compression, CompressionType, TimestampType};
 use klamm_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 
 #[test]
@@ -203,36 +203,58 @@ fn a_retry_is_recognized_after_any_number_of_later_batches() {
 }
 
 #[test]
-fn a_retry_is_recognized_wherever_the_searched_range_starts() {
-    for filler_count in 9..14 {
-        let mut fixture = Fixture::new(LogConfig {
+fn a_retry_is_recognized_after_any_amount_of_other_records() {
+    for (filler_count, timestamp_type) in [0, 1, 4, 5, 12]
+        .into_iter()
+        .flat_map(|count| [TimestampType::CreateTime, TimestampType::LogAppendTime].map(|kind| (count, kind)))
+    {
+        let mut config = LogConfig {
             segment_bytes: 4 << 20,
             ..LogConfig::default()
-        });
-        for _ in 0..filler_count {
-            fixture
-                .append(&mut batches::keyed(NOW, b"key", &vec![0; 1_000_000]))
-                .unwrap();
-        }
-        for number in 0..6 {
+        };
+        config.rules.timestamp_type = timestamp_type;
+        let mut fixture = Fixture::new(config);
+        for number in 0..8 {
             fixture.append(&mut batch(1, 0, 2 * number, NOW, false)).unwrap();
+            for _ in 0..filler_count * usize::from(number < 2) {
+                let mut filler = batches::keyed(NOW.plus_ms(-5), b"key", &vec![0; 1_000_000]);
+                fixture.append(&mut filler).unwrap();
+            }
         }
-        let retry = fixture.append(&mut batch(1, 0, 0, NOW, false));
-        assert!(retry.is_ok_and(|retry| retry.is_duplicate), "{filler_count}");
+        fixture.clock.advance(Duration::from_secs(30));
+        for (sequence, offset) in [(0, 0), (2, 2 + filler_count)] {
+            let retry = fixture.append(&mut batch(1, 0, sequence, NOW, false)).unwrap();
+            assert_eq!(
+                (retry.is_duplicate, retry.first_offset),
+                (true, Offset(offset as i64)),
+                "{filler_count} {timestamp_type:?}"
+            );
+        }
     }
 }
 
+/// The leader rewrites the batches if the topic has another codec.
 #[test]
-fn other_records_of_the_same_size_are_no_retry_with_log_append_time() {
-    let mut config = config();
-    config.rules.timestamp_type = TimestampType::LogAppendTime;
-    let mut fixture = Fixture::new(config);
-    for number in 0..6 {
-        fixture.append(&mut batch(1, 0, 2 * number, NOW, false)).unwrap();
+fn only_equal_records_are_a_retry_with_log_append_time() {
+    for compression in [None, Some(Compression::with_default_level(CompressionType::Gzip))] {
+        let mut config = config();
+        config.rules.timestamp_type = TimestampType::LogAppendTime;
+        config.rules.compression = compression;
+        let mut fixture = Fixture::new(config);
+        let batch = |sequence, value: &[u8]| {
+            let mut builder = BatchBuilder::new(batches::idempotent(1, 0, sequence));
+            builder.push(NOW.plus_ms(-7), None, Some(value));
+            builder.build()
+        };
+        for sequence in 0..6 {
+            fixture.append(&mut batch(sequence, b"a")).unwrap();
+        }
+        fixture.clock.advance(Duration::from_millis(1));
+        let retry = fixture.append(&mut batch(0, b"a")).unwrap();
+        assert_eq!((retry.is_duplicate, retry.log_append_time), (true, Some(NOW)));
+        let other = fixture.append(&mut batch(0, b"b"));
+        assert!(matches!(other, Err(LogError::OutOfOrderSequence(_))), "{other:?}");
     }
-    fixture.clock.advance(Duration::from_millis(1));
-    let other = fixture.append(&mut batch(1, 0, 0, NOW.plus_ms(1), false));
-    assert!(matches!(other, Err(LogError::OutOfOrderSequence(_))), "{other:?}");
 }
 
 #[test]

@@ -8,7 +8,9 @@ use klamm_types::{Offset, Timestamp};
 
 use crate::DecompressionLimits;
 use crate::checksum::{crc32, crc32c};
-use crate::header::{ATTRIBUTES_AT, BATCH_OVERHEAD_BYTES, BatchError, BatchHeader, MAGIC_AT};
+use crate::header::{
+    ATTRIBUTES_AT, BASE_TIMESTAMP_AT, BATCH_OVERHEAD_BYTES, BatchError, BatchHeader, MAGIC_AT, MAX_TIMESTAMP_AT, put,
+};
 use crate::records::{RecordError, Records, find_record};
 
 /// A view of one record batch in any format version (magic). It dereferences to the batch's header.
@@ -75,6 +77,21 @@ impl<'a> Batch<'a> {
         } else {
             Err(BatchError::Crc { stored, computed })
         }
+    }
+
+    /// Returns whether the checksum of `other` shows that both batches differ at most in the times that a leader assigns with
+    /// `LogAppendTime`. That is the timestamp type and the max timestamp, and in a rewritten batch also the base timestamp.
+    pub fn equals_except_append_time(&self, other: &BatchHeader) -> bool {
+        let mut bytes = self.bytes.to_vec();
+        let time = other.max_timestamp().0.to_be_bytes();
+        put(&mut bytes, ATTRIBUTES_AT, other.attributes().to_be_bytes());
+        put(&mut bytes, MAX_TIMESTAMP_AT, time);
+        let matches = |bytes: &[u8]| crc32c(&bytes[ATTRIBUTES_AT..]) == other.crc();
+        matches(&bytes)
+            || self.base_timestamp() == self.max_timestamp() && {
+                put(&mut bytes, BASE_TIMESTAMP_AT, time);
+                matches(&bytes)
+            }
     }
 
     fn compute_crc(&self) -> u32 {
