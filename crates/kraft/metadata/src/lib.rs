@@ -36,7 +36,7 @@ pub use feature::{
     MetadataVersion, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_VERSION, VersionRange,
 };
 pub use image::{FeaturesImage, MetadataImage};
-pub use incarnation::{BOOT_ID_PATH, incarnation_id, is_same_boot};
+pub use incarnation::{BOOT_ID_PATH, incarnation_id, is_same_boot, recognizes_every_retry};
 pub use loader::MetadataLoader;
 pub use log_query::{LogQuery, LogReport};
 pub use log_summary::{LogRanking, LogSummary};

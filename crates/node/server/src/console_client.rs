@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use klamm_client::{BrokerSender, ClientError};
 use klamm_config::CONSOLE_LISTENER;
 use klamm_io::time;
@@ -78,6 +79,10 @@ impl ConsoleClient {
         let mut outcome = Apis::Broker(self.broker.clone()).handle(&mut self.client.clone(), &mut frame, &mut out)?;
         while let HandlerOutcome::Deferred(mut reply) = outcome {
             outcome = reply.write_to(&mut out).await?;
+        }
+        if let HandlerOutcome::Produce(request) = outcome {
+            let stored = request.store(Bytes::from(frame).into(), None).await;
+            stored.commit().await.respond(&mut out)?;
         }
         Ok(out.into_payload())
     }

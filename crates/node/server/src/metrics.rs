@@ -23,6 +23,7 @@ use self::commit_latency::CommitLatency;
 use self::topic_isr::TopicIsrCounts;
 use self::topic_requests::TopicRequestCounts;
 use crate::config::DynamicConfigs;
+use crate::handlers::produce::WaitReason;
 
 pub(crate) use authorizations::AuthorizationCounts;
 pub(crate) use klamm_io::sharding::Striped;
@@ -42,6 +43,8 @@ pub(crate) struct BrokerMetrics {
     pub(crate) waiting_fetches: Gauge,
     pub(crate) waiting_produces: Gauge,
     pub(crate) waiting_share_fetches: Gauge,
+    /// The Produce requests that could not work ahead, in the order of [`WaitReason::ALL`].
+    pub(crate) produce_waits: [Counter; WaitReason::ALL.len()],
     pub(crate) fetch_visits: Counter,
     /// Indexed by whether the reader is a follower, and by whether it is in another rack.
     pub(crate) rack_bytes: [[Counter; 2]; 2],
@@ -102,6 +105,8 @@ impl BrokerMetrics {
             waiting_fetches: waiting("Fetch"),
             waiting_produces: waiting("Produce"),
             waiting_share_fetches: waiting("ShareFetch"),
+            produce_waits: WaitReason::ALL
+                .map(|reason| metrics.counter(&PRODUCE_WAITS, vec![("reason", reason.label().to_owned())])),
             rack_bytes: ["consumer", "follower"].map(|reader| {
                 let labels = |rack: &str| vec![("reader", reader.to_owned()), ("rack", rack.to_owned())];
                 ["same", "other"].map(|rack| metrics.counter(&RACK_BYTES, labels(rack)))
@@ -228,6 +233,8 @@ metrics! {
     TOKEN_CREDENTIALS_MAX "klamm_token_credentials_max" None, "Maximum number of cached SCRAM credentials for delegation tokens";
     OFFLOADS "klamm_request_offloads_total" None,
         "Number of large requests and large responses that the broker moved from a network thread to a compute thread";
+    PRODUCE_WAITS "klamm_produce_waits_total" None,
+        "Number of Produce requests that had to wait for earlier responses of their connection before they were stored, by reason";
     AUDIT_LOST "klamm_audit_lost_events_total" None, "Number of audit events lost because the queue was full or a write failed";
     AUDIT_BYTES "klamm_audit_waiting_bytes" None, "Bytes of audit events queued for writing";
     AUDIT_BYTES_MAX "klamm_audit_waiting_bytes_max" None, "Capacity of the audit event queue in bytes";

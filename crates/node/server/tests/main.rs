@@ -37,3 +37,4 @@ mod streams_groups;
 mod telemetry;
 mod transactions;
 mod version_rules;
+mod work_ahead;

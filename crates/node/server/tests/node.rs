@@ -334,7 +334,7 @@ fn lifecycle_config(io: &Io, session: BrokerSession) -> BrokerLifecycleConfig {
         log_mailbox: Default::default(),
         node_id: NodeId(1),
         cluster_id: CLUSTER_ID.to_owned(),
-        incarnation_id: io.random.uuid(),
+        incarnation_id: klamm_metadata::incarnation_id(io.random.uuid(), ""),
         listeners: vec![listener("PLAINTEXT", CLIENT_PORT)],
         rack: None,
         directories: vec![directory_id()],

@@ -208,21 +208,24 @@ fn records_for_a_leader_that_is_not_ready_yet_are_not_lost() {
     });
 }
 
-/// Changes the ISR on the broker without involving the controller. While the ISR includes another replica, the broker
+/// Changes the ISRs of the topic on the broker without involving the controller. While the ISR includes another replica, the broker
 /// cannot commit records by itself. `changes` is the number of calls so far, including this call.
-fn set_in_sync(node: &Node, changes: usize, in_sync: &[i32]) {
+pub(crate) fn set_in_sync(node: &Node, changes: usize, in_sync: &[i32]) {
     let image = node.metadata.load().image.clone();
     let mut delta = MetadataDelta::new(image.clone());
-    let change = PartitionChangeRecord {
-        topic_id: image.topics.id("t").unwrap(),
-        partition_id: 0,
-        isr: Some(in_sync.to_vec()),
-        replicas: Some(vec![1, 2]),
-        directories: Some(vec![Uuid::UNASSIGNED_DIRECTORY; 2]),
-        ..Default::default()
-    };
-    for _ in 0..changes {
-        delta.replay(&MetadataRecord::PartitionChange(change.clone())).unwrap();
+    let topic = image.topics.get_by_name("t").unwrap();
+    for index in topic.partitions.keys() {
+        let change = PartitionChangeRecord {
+            topic_id: topic.id,
+            partition_id: index.0,
+            isr: Some(in_sync.to_vec()),
+            replicas: Some(vec![1, 2]),
+            directories: Some(vec![Uuid::UNASSIGNED_DIRECTORY; 2]),
+            ..Default::default()
+        };
+        for _ in 0..changes {
+            delta.replay(&MetadataRecord::PartitionChange(change.clone())).unwrap();
+        }
     }
     node.replicas.apply_metadata(&delta, delta.image());
 }

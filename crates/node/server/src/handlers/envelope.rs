@@ -34,6 +34,7 @@ pub(crate) fn handle(
         let inner = match outcome {
             HandlerOutcome::Done => Ok(inner),
             HandlerOutcome::Deferred(mut reply) => reply.write_to(&mut inner).await.map(|_| inner),
+            HandlerOutcome::Produce(_) => unreachable!("an envelope cannot contain a Produce request"),
         };
         let response = match inner {
             Ok(inner) => EnvelopeResponse {

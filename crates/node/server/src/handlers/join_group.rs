@@ -37,7 +37,7 @@ pub(crate) fn handle(
         Ok(response)
     });
     // The coordinator must not issue a member ID to a client that has died while its join was held.
-    Ok(outcome.cancel_on_close(true))
+    Ok(outcome.cancel_on_close())
 }
 
 const FIRST_VERSION_WITHOUT_NAME: i16 = 7;

@@ -14,7 +14,7 @@ use super::frame_buffer::FrameBuffer;
 use super::listener_metrics::{BufferedBytes, ListenerMetrics};
 use super::request_phases::PhaseTimer;
 use crate::dispatch::Apis;
-use crate::quota::MemoryReservation;
+use crate::quota::{MemoryReservation, PoolKind};
 use crate::request::{Client, ResponseBuffer};
 
 pub(super) struct Channel {
@@ -64,28 +64,36 @@ impl Channel {
         }
     }
 
-    /// Grows the receive buffer as far as the memory pool allows. Waits only if the buffer is full and the pool is exhausted.
-    pub(super) async fn prepare_read<F: Future<Output = CloseReason>>(
+    /// Grows the receive buffer as far as the memory pool allows. Returns `false` if the buffer is full and the pool is exhausted.
+    pub(super) fn try_prepare_read(&mut self, client: &Client) -> bool {
+        let preferred_bytes = self.received.compact();
+        if preferred_bytes > self.memory.buffer_bytes_max() {
+            self.memory.try_grow_buffer(self.next_pool(client), preferred_bytes);
+            if self.received.pending_bytes() >= self.memory.buffer_bytes_max() {
+                return false;
+            }
+        }
+        self.received.grow(preferred_bytes.min(self.memory.buffer_bytes_max()));
+        true
+    }
+
+    /// Waits until the pool has memory for the rest of the partial frame.
+    pub(super) async fn reserve_frame<F: Future<Output = CloseReason>>(
         &mut self,
         client: &Client,
         deadlines: &mut Deadlines<'_, F>,
     ) -> Result<(), CloseReason> {
-        let preferred_bytes = self.received.compact();
-        if preferred_bytes > self.memory.buffer_bytes_max() {
-            let (frame_start, frame_bytes) = self.received.partial_frame();
-            let pool = self.apis.request_pool(client, frame_start, frame_bytes);
-            self.memory.try_grow_buffer(pool, preferred_bytes);
-            if self.received.pending_bytes() >= self.memory.buffer_bytes_max() {
-                tokio::select! {
-                    biased;
-                    // Boxed to keep the connection's future small.
-                    () = Box::pin(self.memory.reserve_frame(pool, frame_bytes)) => {}
-                    reason = deadlines.closing.as_mut() => return Err(reason),
-                }
-            }
+        let (pool, (_, frame_bytes)) = (self.next_pool(client), self.received.partial_frame());
+        tokio::select! {
+            biased;
+            () = self.memory.reserve_frame(pool, frame_bytes) => Ok(()),
+            reason = deadlines.closing.as_mut() => Err(reason),
         }
-        self.received.grow(preferred_bytes.min(self.memory.buffer_bytes_max()));
-        Ok(())
+    }
+
+    fn next_pool(&self, client: &Client) -> PoolKind {
+        let (frame_start, frame_bytes) = self.received.partial_frame();
+        self.apis.request_pool(client, frame_start, frame_bytes)
     }
 
     /// Waits for the memory to build a large response, so that unread responses cannot accumulate.
@@ -107,7 +115,7 @@ impl Channel {
         self.arrivals.record_arrival();
         self.record_transfer(count);
         self.memory.record_read(count);
-        self.received.received(count);
+        self.received.record_read();
         self.phases.arrived();
     }
 

@@ -1,26 +1,27 @@
 //! One connection: reads frames, dispatches them in order, and writes the responses.
 //!
-//! Invariants: a connection handles one request at a time, like a muted channel in Kafka, so responses are sent in request order.
-//! A Produce request starts only after the earlier responses are sent, so at most one is stored without a response (decision 5).
+//! Invariants: responses are sent in request order. A connection handles one request at a time, like a muted channel in Kafka, except
+//! that it may store a Produce request while earlier ones wait for their commit (decision 5).
 //! Other responses that are ready when the input is drained are sent in one write. Work that may read from disk is awaited on a
 //! disk thread, and a connection that exceeds its [`TurnBudget`] yields to the others on the thread.
 
 use std::future::{Future, pending};
-use std::ops::Range;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::BytesMut;
 use klamm_io::{Placement, Progress, Stream, Tasks, TurnBudget, WakeGated, record_replication, time};
 use klamm_protocol::ApiKey;
 
 use super::channel::Channel;
 use super::close_reason::{CloseReason, log_close};
+use super::commit_queue::CommitQueue;
 use super::deadlines::{Deadlines, QUIET_INTERVAL, QuietTimer, wait_for_close};
 use super::listener_metrics::ListenerMetrics;
 use crate::authentication::{FailureLog, FrameKind, SaslSession};
 use crate::dispatch::Apis;
-use crate::quota::{ConnectionPermit, NetworkMemory, PoolKind, Stopwatch, measure, measure_polls};
+use crate::quota::{ConnectionPermit, MemoryPool, NetworkMemory, Stopwatch, measure, measure_polls};
 use crate::request::{Client, HandlerOutcome, RequestError, ResponseBuffer, peek_api_key};
 
 /// The limits that a listener applies to each connection.
@@ -37,7 +38,10 @@ pub(crate) struct ConnectionLimits {
 pub(crate) struct Connection {
     /// The SASL session, or `None` on a listener without SASL.
     sasl: Option<Box<SaslSession>>,
-    channel: Channel,
+    pub(super) channel: Channel,
+    pub(super) commits: CommitQueue,
+    /// The time for which the connection is muted once all stored requests are answered.
+    mute_ms: i32,
     apis: Apis,
     client: Client,
     /// `connections.max.idle.ms`.
@@ -49,7 +53,7 @@ pub(crate) struct Connection {
 struct Handled {
     outcome: Result<HandlerOutcome, RequestError>,
     /// The pool that is charged while another thread processes the request, if the request is large enough.
-    pool: Option<PoolKind>,
+    pool: Option<MemoryPool>,
 }
 
 impl Connection {
@@ -67,6 +71,8 @@ impl Connection {
             sasl,
             idle_max: limits.idle_max,
             channel: Channel::new(stream, apis.clone(), limits, metrics),
+            commits: CommitQueue::default(),
+            mute_ms: 0,
             apis,
             client,
             permit,
@@ -135,7 +141,7 @@ impl Connection {
             return Ok(());
         };
         // Boxed to keep the connection's future small.
-        Box::pin(self.send_last_responses(&reason, progress)).await;
+        Box::pin(self.send_last_responses(&reason, &mut deadlines)).await;
         Err(reason)
     }
 
@@ -144,18 +150,29 @@ impl Connection {
         deadlines: &mut Deadlines<'_, F>,
     ) -> Result<(), CloseReason> {
         loop {
+            while !self.channel.try_prepare_read(&self.client) {
+                // Boxed to keep the connection's future small.
+                Box::pin(self.wait_for_memory(deadlines)).await?;
+            }
             let channel = &mut self.channel;
-            channel.prepare_read(&self.client, deadlines).await?;
             let has_partial_frame = !channel.received.is_empty();
             let mut space = channel.received.space();
             let count = tokio::select! {
                 biased;
+                committed = self.commits.next() => {
+                    self.send_committed(committed, deadlines).await?;
+                    self.mute_if_throttled(deadlines).await?;
+                    continue;
+                }
                 read = channel.stream.read_buf(&mut space) => read?,
                 reason = deadlines.closing.as_mut() => return Err(reason),
                 () = channel.memory.wait_for_stalled_request(), if has_partial_frame => return Err(CloseReason::StalledRequest),
                 () = deadlines.quiet.elapsed() => {
                     channel.release_buffers();
-                    return Ok(());
+                    if self.commits.is_empty() {
+                        return Ok(());
+                    }
+                    continue;
                 }
             };
             if count == 0 {
@@ -178,8 +195,20 @@ impl Connection {
         }
     }
 
+    async fn wait_for_memory<F: Future<Output = CloseReason>>(
+        &mut self,
+        deadlines: &mut Deadlines<'_, F>,
+    ) -> Result<(), CloseReason> {
+        self.finish_commits(deadlines).await?;
+        self.channel.reserve_frame(&self.client, deadlines).await
+    }
+
     /// Sends the responses to the earlier requests of a connection that closes for `reason`.
-    async fn send_last_responses(&mut self, reason: &CloseReason, progress: &Progress) {
+    async fn send_last_responses<F: Future<Output = CloseReason>>(
+        &mut self,
+        reason: &CloseReason,
+        deadlines: &mut Deadlines<'_, F>,
+    ) {
         match reason {
             // The peer is not reading, or has disconnected.
             CloseReason::Idle
@@ -187,15 +216,19 @@ impl Connection {
             | CloseReason::StalledRequest
             | CloseReason::StalledResponse
             | CloseReason::Io(_) => return,
-            CloseReason::Stopping
-            | CloseReason::Expired
+            CloseReason::Stopping => {}
+            CloseReason::Expired
             | CloseReason::ByPeer
             | CloseReason::Authentication(_)
             | CloseReason::Frame(_)
-            | CloseReason::Request(_) => {}
+            | CloseReason::Request(_) => {
+                if self.finish_commits(deadlines).await.is_err() {
+                    return;
+                }
+            }
         }
         if !self.channel.outgoing.is_empty() {
-            let _ = time::timeout(CLOSE_FLUSH_TIMEOUT, self.channel.send(None, progress)).await;
+            let _ = time::timeout(CLOSE_FLUSH_TIMEOUT, self.channel.send(None, deadlines.progress)).await;
         }
         self.apis.count_errors(&mut self.channel.outgoing);
     }
@@ -205,16 +238,21 @@ impl Connection {
         &mut self,
         deadlines: &mut Deadlines<'_, F>,
     ) -> Result<(), CloseReason> {
-        while let Some(range) = self.channel.received.next_frame().map_err(CloseReason::Frame)? {
+        while let Some(mut frame) = self.channel.received.next_frame().map_err(CloseReason::Frame)? {
             self.channel.memory.record_complete_frame();
-            if peek_api_key(self.channel.received.frame(range.clone())) == Some(ApiKey::Produce) {
+            if peek_api_key(&frame) == Some(ApiKey::Produce) {
+                // A buffered response must be sent first, because its batches no longer count as unanswered.
                 self.channel.flush(deadlines).await?;
+            } else if !self.commits.is_empty() {
+                // Boxed to keep the connection's future small.
+                Box::pin(self.finish_commits(deadlines)).await?;
+                self.mute_if_throttled(deadlines).await?;
             }
-            // Boxed to keep the connection's future small.
-            if self.sasl.is_some() && Box::pin(self.reauthenticate(range.clone(), deadlines)).await? {
+            if self.sasl.is_some() && Box::pin(self.reauthenticate(&mut frame, deadlines)).await? {
                 continue;
             }
-            if let Some(wait) = self.apis.wait_if_not_ready(self.channel.received.frame(range.clone())) {
+            if let Some(wait) = self.apis.wait_if_not_ready(&frame) {
+                Box::pin(self.finish_commits(deadlines)).await?;
                 self.channel.flush(deadlines).await?;
                 tokio::select! {
                     biased;
@@ -222,7 +260,8 @@ impl Connection {
                     reason = deadlines.closing.as_mut() => return Err(reason),
                 }
             }
-            self.serve_frame(range, deadlines).await?;
+            self.serve_frame(frame, deadlines).await?;
+            self.mute_if_throttled(deadlines).await?;
             if !self.channel.received.is_empty() && deadlines.turn.is_exhausted() {
                 // Send finished responses before yielding to other connections.
                 self.channel.flush(deadlines).await?;
@@ -232,35 +271,34 @@ impl Connection {
         Ok(())
     }
 
-    /// Handles a frame, and waits for its response.
+    /// Handles a frame, and waits for its response unless that is queued.
     async fn serve_frame<F: Future<Output = CloseReason>>(
         &mut self,
-        range: Range<usize>,
+        mut frame: BytesMut,
         deadlines: &mut Deadlines<'_, F>,
     ) -> Result<(), CloseReason> {
-        let is_replication = self
-            .apis
-            .is_replication_fetch(self.channel.received.frame(range.clone()));
-        let estimate = match self.estimate_large_response(range.clone()) {
+        let is_replication = self.apis.is_replication_fetch(&frame);
+        let estimate = match self.estimate_large_response(&frame) {
             Some(bytes) => Some(Box::pin(self.channel.reserve_response(bytes, deadlines)).await?),
             None => None,
         };
-        if self.channel.stream.is_shut_down() {
-            // The client has retried on another connection, so this request could duplicate or overwrite a newer one.
-            return Err(CloseReason::Evicted);
-        }
-        let mut stopwatch = self.apis.start_stopwatch(self.channel.received.frame(range.clone()));
+        self.check_not_shut_down()?;
+        let mut stopwatch = self.apis.start_stopwatch(&frame);
         self.channel.outgoing.exempt_from_request_quota();
-        let request_bytes = range.len();
-        let Handled { outcome, pool } = measure(stopwatch.as_deref_mut(), || self.handle(range));
+        let request_bytes = frame.len();
+        let Handled { outcome, pool } = measure(stopwatch.as_deref_mut(), || self.handle(&mut frame));
         let mut outcome = outcome?;
+        if peek_api_key(&frame) != Some(ApiKey::Produce) {
+            // The frame would keep the whole receive buffer allocated during a wait.
+            frame = BytesMut::new();
+        }
         // Borrow the deferred reply instead of moving it, so that the connection's future stores only one copy.
         while let HandlerOutcome::Deferred(reply) = &mut outcome {
             let channel = &mut self.channel;
             channel.phases.deferred();
             // A request that only waits is not charged, because it may be waiting for requests that need the same pool.
-            let pool = pool.filter(|_| reply.is_processing());
-            let _request_memory = pool.map(|pool| channel.memory.charge_request(pool, request_bytes));
+            let pool = pool.as_ref().filter(|_| reply.is_processing());
+            let _request_memory = pool.map(|pool| pool.charge(request_bytes));
             channel.release_buffers_for_wait(reply.releases_buffers());
             channel.flush(deadlines).await?;
             let mut has_buffer = channel.received.is_empty() && channel.received.capacity() > 0;
@@ -283,26 +321,33 @@ impl Connection {
                 }
             };
         }
-        let mute_ms = self.record_request_time(stopwatch);
+        if let HandlerOutcome::Produce(request) = outcome {
+            return self.serve_produce(request, frame, pool, stopwatch, deadlines).await;
+        }
+        self.finish_request(stopwatch);
         if estimate.is_some() || self.channel.has_large_responses() {
             self.channel.flush_estimated(estimate, deadlines).await?;
-        }
-        if mute_ms > 0 {
-            self.client.traits.record_throttle();
-            Box::pin(self.channel.mute(mute_ms, self.idle_max, deadlines)).await?;
         }
         Ok(())
     }
 
-    fn estimate_large_response(&mut self, range: Range<usize>) -> Option<usize> {
+    /// Fails if the client has retried on another connection, so that a request could duplicate or overwrite a newer one.
+    pub(super) fn check_not_shut_down(&self) -> Result<(), CloseReason> {
+        if self.channel.stream.is_shut_down() {
+            return Err(CloseReason::Evicted);
+        }
+        Ok(())
+    }
+
+    fn estimate_large_response(&mut self, frame: &[u8]) -> Option<usize> {
         if !self.channel.memory.limits_responses() {
             return None;
         }
-        self.apis.estimate_large_response(self.channel.received.frame(range))
+        self.apis.estimate_large_response(frame)
     }
 
-    /// Records a completed request's processing time and returns the throttle time in milliseconds.
-    fn record_request_time(&mut self, stopwatch: Option<Box<Stopwatch>>) -> i32 {
+    /// Records the processing time and the throttle time of the request whose response was just buffered.
+    pub(super) fn finish_request(&mut self, stopwatch: Option<Box<Stopwatch>>) {
         if let Some(mut stopwatch) = stopwatch {
             stopwatch.add(self.channel.outgoing.take_offloaded_time());
             self.apis
@@ -310,24 +355,35 @@ impl Connection {
         }
         let mute_ms = self.channel.outgoing.take_mute_ms();
         self.channel.phases.replied(mute_ms);
-        mute_ms
+        self.mute_ms = self.mute_ms.max(mute_ms);
+    }
+
+    pub(super) async fn mute_if_throttled<F: Future<Output = CloseReason>>(
+        &mut self,
+        deadlines: &mut Deadlines<'_, F>,
+    ) -> Result<(), CloseReason> {
+        if self.mute_ms == 0 {
+            return Ok(());
+        }
+        self.client.traits.record_throttle();
+        // Boxed to keep the connection's future small.
+        Box::pin(self.finish_commits(deadlines)).await?;
+        let mute_ms = std::mem::take(&mut self.mute_ms);
+        Box::pin(self.channel.mute(mute_ms, self.idle_max, deadlines)).await
     }
 
     /// Returns whether the frame was part of a re-authentication. If re-authentication fails, the response is delayed and
     /// the connection is then closed.
     async fn reauthenticate<F: Future<Output = CloseReason>>(
         &mut self,
-        range: Range<usize>,
+        frame: &mut [u8],
         deadlines: &mut Deadlines<'_, F>,
     ) -> Result<bool, CloseReason> {
         let Some(sasl) = &mut self.sasl else {
             return Ok(false);
         };
         let mut reply = ResponseBuffer::default();
-        match sasl
-            .process(&self.apis, &self.client, self.channel.received.frame(range), &mut reply)
-            .await
-        {
+        match sasl.process(&self.apis, &self.client, frame, &mut reply).await {
             Ok(FrameKind::Request) => return Ok(false),
             Ok(FrameKind::Expired) => return Err(CloseReason::Expired),
             Ok(FrameKind::Reauthentication) => {
@@ -350,23 +406,22 @@ impl Connection {
         Ok(true)
     }
 
-    fn handle(&mut self, range: Range<usize>) -> Handled {
+    fn handle(&mut self, frame: &mut [u8]) -> Handled {
         let Self {
             channel, apis, client, ..
         } = self;
-        let api = peek_api_key(channel.received.frame(range.clone()));
+        let api = peek_api_key(frame);
         channel.phases.begin(api);
         client.traits.record_request(api);
         if let Some(ApiKey::Produce | ApiKey::Fetch) = api {
             channel.record_data_request();
         }
-        let frame = channel.received.frame(range);
         if apis.is_replication_fetch(frame) {
             record_replication();
             channel.outgoing.mark_follower_fetch();
         }
         let is_charged = channel.memory.is_charged_request(frame.len());
-        let pool = is_charged.then(|| apis.request_pool(client, frame, frame.len()));
+        let pool = is_charged.then(|| channel.memory.pool(apis.request_pool(client, frame, frame.len())));
         let outcome = apis.handle(client, frame, &mut channel.outgoing);
         channel.phases.handled(channel.outgoing.take_is_follower_fetch());
         Handled { outcome, pool }
@@ -375,6 +430,7 @@ impl Connection {
     /// Marks the connection as inactive and releases its unused buffers.
     fn become_inactive(&mut self) {
         self.permit.mark_inactive();
+        self.commits = CommitQueue::default();
         self.channel.leave_shared_thread();
         self.channel.release_buffers();
     }

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use klamm_io::{Progress, time};
 
-use crate::quota::{MemoryReservation, NetworkMemory, PoolKind};
+use crate::quota::{MemoryPool, MemoryReservation, NetworkMemory, PoolKind};
 
 #[derive(Debug)]
 pub(super) struct ConnectionMemory {
@@ -118,14 +118,13 @@ impl ConnectionMemory {
         }
     }
 
-    /// Returns whether the copy of a request of `bytes` must be charged while it is being processed.
+    /// Returns whether a request of `bytes` must be charged while it is being processed.
     pub(super) fn is_charged_request(&self, bytes: usize) -> bool {
         bytes > UNCHARGED_BYTES && self.limits_requests()
     }
 
-    /// Charges the copy of a request that another thread processes.
-    pub(super) fn charge_request(&self, pool: PoolKind, bytes: usize) -> MemoryReservation {
-        self.pools.pool(pool).charge(bytes)
+    pub(super) fn pool(&self, kind: PoolKind) -> MemoryPool {
+        self.pools.pool(kind).clone()
     }
 
     /// Waits until there is memory to build a response of about `bytes`.

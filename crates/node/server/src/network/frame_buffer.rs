@@ -1,24 +1,25 @@
 //! A connection's receive buffer.
 //!
-//! One buffer holds all frames from a read. Requests borrow from it, so record bytes are copied once by the kernel and
-//! once by the append. The buffer grows with the bytes received, never with the declared size: a frame that declares 100
+//! One allocation holds all frames from a read. Each request owns its part of it, so record bytes are copied once by the kernel
+//! and once by the append. The buffer grows with the bytes received, never with the declared size: a frame that declares 100
 //! MiB and sends 10 bytes costs 10 bytes.
 //!
 //! ```text
-//!   0        start              end            capacity
-//!   | handled | whole frames … part | free space |
+//!   | taken frames | whole frames … part | free space |
 //! ```
 
-use std::ops::Range;
+use bytes::buf::Limit;
+use bytes::{Buf, BufMut, BytesMut};
 
 use crate::request::InvalidFrame;
 
 /// Splits received bytes into frames, each with a big-endian int32 size prefix.
 #[derive(Debug)]
 pub(crate) struct FrameBuffer {
-    bytes: Vec<u8>,
-    start: usize,
-    end: usize,
+    /// The received bytes that are not taken yet.
+    bytes: BytesMut,
+    /// The size of the allocation, including the taken frames.
+    capacity: usize,
     /// Whether the last read filled the available space.
     was_filled: bool,
     /// Whole frames taken since the last read.
@@ -31,9 +32,8 @@ pub(crate) struct FrameBuffer {
 impl FrameBuffer {
     pub(crate) fn new(frame_bytes_max: usize) -> Self {
         Self {
-            bytes: Vec::new(),
-            start: 0,
-            end: 0,
+            bytes: BytesMut::new(),
+            capacity: 0,
             was_filled: false,
             frames_taken: 0,
             has_received_frame: false,
@@ -41,24 +41,19 @@ impl FrameBuffer {
         }
     }
 
-    /// Returns the range of the next complete frame, excluding its size prefix, or `None` if more bytes are needed.
-    pub(crate) fn next_frame(&mut self) -> Result<Option<Range<usize>>, InvalidFrame> {
+    /// Takes the next complete frame, without its size prefix, or returns `None` if more bytes are needed. The buffer can reuse
+    /// its allocation only after the frame is dropped.
+    pub(crate) fn next_frame(&mut self) -> Result<Option<BytesMut>, InvalidFrame> {
         let Some(length) = self.declared_length()? else {
             return Ok(None);
         };
-        let body = self.start + LENGTH_BYTES;
-        if self.end - body < length {
+        if self.bytes.len() - LENGTH_BYTES < length {
             return Ok(None);
         }
-        self.start = body + length;
         self.frames_taken += 1;
         self.has_received_frame = true;
-        Ok(Some(body..body + length))
-    }
-
-    /// Returns the bytes of a range from [`FrameBuffer::next_frame`], valid until the buffer is compacted or shrunk.
-    pub(crate) fn frame(&mut self, range: Range<usize>) -> &mut [u8] {
-        self.bytes.get_mut(range).unwrap_or_default()
+        self.bytes.advance(LENGTH_BYTES);
+        Ok(Some(self.bytes.split_to(length)))
     }
 
     /// Moves a partial frame to the front if too little space follows it, and returns the preferred size for the next read.
@@ -66,23 +61,17 @@ impl FrameBuffer {
     /// whole buffer.
     pub(crate) fn compact(&mut self) -> usize {
         let (_, frame) = self.partial_frame();
-        let missing = frame.saturating_sub(self.end - self.start).max(READ_BYTES_MIN);
-        if self.start == self.end {
-            (self.start, self.end) = (0, 0);
-        } else if self.start > 0 && self.bytes.len() - self.end < missing {
-            self.bytes.copy_within(self.start..self.end, 0);
-            self.end -= self.start;
-            self.start = 0;
+        let (len, pending) = (self.capacity, self.bytes.len());
+        let missing = frame.saturating_sub(pending).max(READ_BYTES_MIN);
+        if (pending == 0 || self.free_bytes() < missing) && !self.bytes.try_reclaim(len - pending) {
+            self.reallocate(len);
         }
-        let len = self.bytes.len();
         if len < READ_BYTES_MIN {
             READ_BYTES_MIN
-        } else if self.start == 0 && self.end * 2 > len {
+        } else if self.bytes.capacity() == len && pending * 2 > len {
             // Make space for the rest of this frame and the start of the next frame, but never for more than twice the
             // bytes that the peer has sent.
-            (frame + READ_BYTES_MIN)
-                .max(self.end + READ_BYTES_MIN)
-                .min(self.end * 2)
+            (frame + READ_BYTES_MIN).max(pending + READ_BYTES_MIN).min(pending * 2)
         } else if self.was_filled && self.frames_taken < FRAMES_PER_READ_TARGET {
             // The peer sends faster than the node reads, so a larger buffer reduces the number of reads and response
             // writes. The buffer does not grow if it already holds many small frames, because the memory would stay
@@ -95,28 +84,38 @@ impl FrameBuffer {
 
     /// Enlarges the buffer to `capacity`, if it is smaller.
     pub(crate) fn grow(&mut self, capacity: usize) {
-        if capacity > self.bytes.len() {
-            // Allocate exactly the size that the connection is charged for.
-            self.bytes.reserve_exact(capacity - self.bytes.len());
-            self.bytes.resize(capacity, 0);
+        if capacity > self.capacity {
+            self.reallocate(capacity);
+            self.was_filled = false;
         }
     }
 
-    /// Returns the free space for the next read.
-    pub(crate) fn space(&mut self) -> &mut [u8] {
-        &mut self.bytes[self.end..]
+    /// Allocates exactly the size that the connection is charged for.
+    fn reallocate(&mut self, capacity: usize) {
+        let mut bytes = BytesMut::with_capacity(capacity);
+        bytes.extend_from_slice(&self.bytes);
+        (self.bytes, self.capacity) = (bytes, capacity);
     }
 
-    /// Records that `count` bytes were read into [`FrameBuffer::space`].
-    pub(crate) fn received(&mut self, count: usize) {
-        self.end = (self.end + count).min(self.bytes.len());
-        self.was_filled = self.end == self.bytes.len();
+    /// Returns the free space for the next read.
+    pub(crate) fn space(&mut self) -> Limit<&mut BytesMut> {
+        let free_bytes = self.free_bytes();
+        (&mut self.bytes).limit(free_bytes)
+    }
+
+    fn free_bytes(&self) -> usize {
+        self.bytes.capacity() - self.bytes.len()
+    }
+
+    /// Records that bytes were read into [`FrameBuffer::space`].
+    pub(crate) fn record_read(&mut self) {
+        self.was_filled = self.free_bytes() == 0;
         self.frames_taken = 0;
     }
 
     /// Returns whether all received bytes have been consumed.
     pub(crate) fn is_empty(&self) -> bool {
-        self.start == self.end
+        self.bytes.is_empty()
     }
 
     /// Returns whether a complete frame has ever arrived. Until then, the connection may belong to a flood of connections
@@ -127,39 +126,32 @@ impl FrameBuffer {
 
     /// Returns the number of received bytes that have not been consumed.
     pub(crate) fn pending_bytes(&self) -> usize {
-        self.end - self.start
+        self.bytes.len()
     }
 
     /// Returns the received part of the next frame's body, and the frame's declared size with its prefix.
     /// [`FrameBuffer::next_frame`] reports invalid sizes.
     pub(crate) fn partial_frame(&self) -> (&[u8], usize) {
-        let body = self.bytes.get(self.start + LENGTH_BYTES..self.end).unwrap_or_default();
+        let body = self.bytes.get(LENGTH_BYTES..).unwrap_or_default();
         (body, self.declared_length().ok().flatten().unwrap_or(0) + LENGTH_BYTES)
     }
 
     pub(crate) fn capacity(&self) -> usize {
-        self.bytes.len()
+        self.capacity
     }
 
     /// Shrinks the buffer to the size of the partial frame that it holds. A large partial frame is not moved if it fills at
     /// least a quarter of the buffer, so that a peer that sends one byte at a time cannot cause a copy for each byte.
     pub(crate) fn shrink(&mut self) {
-        let pending = self.bytes.get(self.start..self.end).unwrap_or_default();
-        if pending.len() > READ_BYTES_MIN && pending.len() >= self.bytes.len() / 4 {
-            return;
+        let pending = self.bytes.len();
+        if pending <= READ_BYTES_MIN || pending < self.capacity / 4 {
+            self.reallocate(pending);
+            self.was_filled = false;
         }
-        let pending = pending.to_vec();
-        *self = Self {
-            end: pending.len(),
-            bytes: pending,
-            has_received_frame: self.has_received_frame,
-            ..Self::new(self.frame_bytes_max)
-        };
     }
 
     fn declared_length(&self) -> Result<Option<usize>, InvalidFrame> {
-        let received = &self.bytes[self.start..self.end];
-        let Some(length) = received.first_chunk::<LENGTH_BYTES>() else {
+        let Some(length) = self.bytes.first_chunk::<LENGTH_BYTES>() else {
             return Ok(None);
         };
         let length = i32::from_be_bytes(*length);
@@ -181,7 +173,7 @@ const FRAMES_PER_READ_TARGET: usize = 64;
 mod tests {
     use super::*;
 
-    fn prepare(buffer: &mut FrameBuffer) -> &mut [u8] {
+    fn prepare(buffer: &mut FrameBuffer) -> Limit<&mut BytesMut> {
         let capacity = buffer.compact();
         buffer.grow(capacity);
         buffer.space()
@@ -190,13 +182,13 @@ mod tests {
     fn feed(buffer: &mut FrameBuffer, mut bytes: &[u8]) -> Vec<Vec<u8>> {
         let mut frames = Vec::new();
         while !bytes.is_empty() {
-            let space = prepare(buffer);
-            let count = space.len().min(bytes.len());
-            space[..count].copy_from_slice(&bytes[..count]);
-            buffer.received(count);
+            let mut space = prepare(buffer);
+            let count = space.remaining_mut().min(bytes.len());
+            space.put_slice(&bytes[..count]);
+            buffer.record_read();
             bytes = &bytes[count..];
-            while let Some(range) = buffer.next_frame().unwrap() {
-                frames.push(buffer.frame(range).to_vec());
+            while let Some(frame) = buffer.next_frame().unwrap() {
+                frames.push(frame.to_vec());
             }
         }
         frames
@@ -210,8 +202,7 @@ mod tests {
     fn other_protocols_are_detected_by_their_first_bytes() {
         let check = |sent: &[u8], expected: &str| {
             let mut buffer = FrameBuffer::new(100 << 20);
-            prepare(&mut buffer)[..sent.len()].copy_from_slice(sent);
-            buffer.received(sent.len());
+            prepare(&mut buffer).put_slice(sent);
             let message = buffer.next_frame().unwrap_err().to_string();
             assert!(message.contains(expected), "{message}");
         };
@@ -234,6 +225,19 @@ mod tests {
             assert_eq!(frames, bodies, "in steps of {step}");
             assert!(buffer.is_empty());
         }
+    }
+
+    #[test]
+    fn the_allocation_is_reused_only_after_its_frames_are_dropped() {
+        let mut buffer = FrameBuffer::new(1024);
+        let mut receive = |body: &[u8]| {
+            prepare(&mut buffer).put_slice(&framed(body));
+            buffer.next_frame().unwrap().unwrap()
+        };
+        let address = receive(b"dropped").as_ptr();
+        let kept = receive(b"kept");
+        assert_eq!(kept.as_ptr(), address);
+        assert_eq!((&receive(b"next")[..], &kept[..]), (&b"next"[..], &b"kept"[..]));
     }
 
     #[test]
@@ -288,8 +292,7 @@ mod tests {
     fn invalid_lengths_are_rejected() {
         for length in [-1, i32::MIN, 1025, i32::MAX] {
             let mut buffer = FrameBuffer::new(1024);
-            prepare(&mut buffer)[..4].copy_from_slice(&length.to_be_bytes());
-            buffer.received(4);
+            prepare(&mut buffer).put_i32(length);
             assert_eq!(buffer.next_frame(), Err(InvalidFrame { length }));
         }
     }

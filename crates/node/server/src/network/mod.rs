@@ -2,6 +2,7 @@
 
 mod channel;
 mod close_reason;
+mod commit_queue;
 mod connection;
 mod connection_memory;
 mod deadlines;
@@ -9,6 +10,7 @@ mod frame_buffer;
 mod listener;
 mod listener_metrics;
 mod listener_threads;
+mod producing;
 mod request_phases;
 mod socket_server;
 mod thread_metrics;

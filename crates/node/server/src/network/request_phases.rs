@@ -57,6 +57,10 @@ struct Timer {
     sending: Monotonic,
 }
 
+/// The timing of a request that waits while its connection handles later ones.
+#[derive(Default)]
+pub(crate) struct SuspendedTiming(Option<RequestTiming>);
+
 struct RequestTiming {
     kind: RequestKind,
     throttle_ms: u32,
@@ -208,10 +212,26 @@ impl PhaseTimer {
         }
     }
 
+    /// Restarts the timing of a request that has waited for earlier responses, because Kafka would have read it only now.
+    pub(crate) fn dequeued(&mut self) {
+        let Some(timer) = &mut self.0 else { return };
+        let now = timer.now();
+        if let Some(current) = &mut timer.current {
+            (current.arrived, current.started) = (now, now);
+        }
+    }
+
     /// Records that the response is deferred.
     pub(crate) fn deferred(&mut self) {
         if let Some(current) = self.0.as_mut().and_then(|timer| timer.current.as_mut()) {
             current.has_waited = true;
+        }
+    }
+
+    /// Exchanges the current request with `other`.
+    pub(crate) fn swap(&mut self, other: &mut SuspendedTiming) {
+        if let Some(timer) = &mut self.0 {
+            std::mem::swap(&mut timer.current, &mut other.0);
         }
     }
 

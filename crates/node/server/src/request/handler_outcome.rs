@@ -13,12 +13,15 @@ use super::error::RequestError;
 use super::request_log::LoggedRequest;
 use super::response_buffer::{ReplyTo, ResponseBuffer};
 use crate::audit::AuditedRequest;
+use crate::handlers::produce::PendingProduce;
 
 /// The outcome of handling a request.
 pub(crate) enum HandlerOutcome {
     /// The response, if any, is in the output buffer.
     Done,
     Deferred(DeferredReply),
+    /// A parsed Produce request, which the caller must store and then answer.
+    Produce(Box<PendingProduce>),
 }
 
 /// A response that is not ready yet. The value owns all of the request's state, so dropping it abandons the request.
@@ -75,11 +78,11 @@ impl HandlerOutcome {
         })
     }
 
-    /// If `is_retried`, abandons the request once it has waited long and its client has closed the connection. Intended for
-    /// requests that can wait for minutes, such as writes on a slow disk, because each retry would add another one.
-    pub(crate) fn cancel_on_close(mut self, is_retried: bool) -> Self {
+    /// Abandons the request once it has waited long and its client has closed the connection. Intended for requests that can
+    /// wait for minutes, because each retry would add another one.
+    pub(crate) fn cancel_on_close(mut self) -> Self {
         if let Self::Deferred(deferred) = &mut self {
-            deferred.is_cancelled_on_close = is_retried;
+            deferred.is_cancelled_on_close = true;
         }
         self
     }
@@ -88,7 +91,7 @@ impl HandlerOutcome {
     /// immediately. Otherwise it is audited when the deferred response is ready or abandoned.
     pub(crate) fn audit(self, audited: Option<AuditedRequest>, reply: &[u8]) -> Self {
         match (audited, self) {
-            (None, outcome) => outcome,
+            (None, outcome) | (_, outcome @ Self::Produce(_)) => outcome,
             (Some(audited), Self::Done) => {
                 audited.complete(reply);
                 Self::Done
@@ -119,6 +122,10 @@ pub(crate) fn log_when_complete(
             }),
             ..deferred
         })),
+        Ok(HandlerOutcome::Produce(mut request)) => {
+            request.logged = Some(logged);
+            Ok(HandlerOutcome::Produce(request))
+        }
         outcome => {
             logged.complete(outcome.as_ref().map(|_| reply));
             outcome

@@ -10,11 +10,12 @@ use klamm_coordinator_runtime::{
 };
 use klamm_io::Io;
 use klamm_lifecycle::ControllerChannel;
-use klamm_metadata::DelegationToken;
+use klamm_metadata::{DelegationToken, recognizes_every_retry};
 use klamm_quorum::MetadataCache;
 use klamm_replica::ReplicaManager;
 use klamm_sasl::{ScramCredential, ScramMechanism};
 use klamm_share_partitions::SharePartitions;
+use klamm_types::{NodeId, PartitionId, Uuid};
 
 use super::metadata::MetadataView;
 use super::response_estimate::ListingPeaks;
@@ -98,6 +99,19 @@ impl Resources {
     /// Returns the number of replicas on this broker.
     pub(crate) fn replicas_count(&self) -> usize {
         self.replicas.partitions_count()
+    }
+
+    /// Returns whether every replica of these partitions is known to recognize every retry as a leader.
+    pub(crate) fn replicas_recognize_retries(&self, mut partitions: impl Iterator<Item = (Uuid, PartitionId)>) -> bool {
+        let image = &self.metadata.newest().image;
+        let recognizes = |id: NodeId| {
+            let broker = image.cluster.broker(id);
+            broker.is_some_and(|broker| recognizes_every_retry(broker.incarnation_id))
+        };
+        partitions.all(|(topic_id, index)| {
+            let partition = image.topics.partition(topic_id, index);
+            partition.is_some_and(|partition| partition.replicas.iter().copied().all(recognizes))
+        })
     }
 
     /// Returns the number of producer IDs, summed over the replicas on this broker.

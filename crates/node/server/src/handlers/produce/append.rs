@@ -7,7 +7,7 @@ use klamm_replica::{
 };
 use klamm_types::ErrorCode;
 
-use super::state::{CopiedRecords, PartitionAppend, PendingCommit, PendingProduce};
+use super::state::{PartitionAppend, PendingCommit, PendingProduce};
 use crate::broker::Broker;
 use crate::error_code::map_partition_error;
 
@@ -19,64 +19,69 @@ pub(super) struct QueuedAppend {
 }
 
 /// Returns the partition if its disk is so far behind that producers wait in line.
-pub(super) fn backlogged(append: &PartitionAppend) -> Option<&Partition> {
+fn backlogged(append: &PartitionAppend) -> Option<&Partition> {
     append.partition.as_deref().filter(|partition| partition.has_backlog())
 }
 
 /// Waits once in the line of each such disk. As for a queued write, the producer's timeout starts afterwards.
-pub(super) async fn wait_for_backlogs(request: &mut PendingProduce, broker: &Broker, records: &[CopiedRecords]) {
+pub(super) async fn wait_for_backlogs(request: &mut PendingProduce) {
     let mut disks: Vec<(&Partition, usize)> = Vec::new();
-    for (append, (batches, _)) in request.appends.iter().zip(records) {
+    for append in &request.appends {
         let Some(partition) = backlogged(append) else { continue };
         match disks
             .iter_mut()
             .find(|(first, _)| first.directory_id() == partition.directory_id())
         {
-            Some((_, bytes)) => *bytes += batches.len(),
-            None => disks.push((partition, batches.len())),
+            Some((_, bytes)) => *bytes += append.records.len(),
+            None => disks.push((partition, append.records.len())),
         }
     }
     for (partition, bytes) in disks {
         partition.wait_for_backlog(bytes).await;
-        request.arrived = broker.io.clock.monotonic();
+        request.arrived = request.broker.io.clock.monotonic();
     }
 }
 
-/// Validates the records on the network thread. Returns `false` if validation would exceed that thread's work budget.
-pub(super) fn check_within(append: &PartitionAppend, budget: &mut Budget, records: &mut Submission<'_>) -> bool {
-    if records.checked.is_some() {
-        return true;
-    }
-    let partition = append.partition.as_ref();
-    let Some(check) = partition.and_then(|partition| partition.batch_check().ok()) else {
-        // Skip validation, because the partition has no log. The append reports that error later.
-        return true;
-    };
-    records.checked = check.check_within_budget(budget, records.bytes, AppendOrigin::Client);
-    records.checked.is_some()
+/// Validates the records on the network thread. Returns `false` if a disk has a backlog, or if validation would exceed that
+/// thread's work budget.
+pub(super) fn validate_inline(request: &mut PendingProduce) -> bool {
+    let mut budget = Budget::default();
+    request.appends.iter_mut().all(|append| {
+        if backlogged(append).is_some() {
+            return false;
+        }
+        // A partition without a log needs no validation, because its append fails.
+        let partition = append.partition.as_ref().filter(|_| append.checked.is_none());
+        let Some(check) = partition.and_then(|partition| partition.batch_check().ok()) else {
+            return true;
+        };
+        append.checked =
+            check.check_within_budget(&mut budget, append.records_mut(&mut request.body), AppendOrigin::Client);
+        append.checked.is_some()
+    })
 }
 
 /// Appends all records, and stores the results in `request`. Returns the appends that remain for [`finish_queued`].
-pub(super) fn append_all(
-    broker: &Broker,
-    request: &mut PendingProduce,
-    records: Vec<Submission<'_>>,
-) -> Vec<QueuedAppend> {
+pub(super) fn append_all(request: &mut PendingProduce) -> Vec<QueuedAppend> {
     let mut queued = Vec::new();
-    let bytes: usize = records.iter().map(|batch| batch.bytes.len()).sum();
-    let batches_wakeups = records.len() == 1 || bytes <= BATCHED_WAKEUP_BYTES_MAX;
+    let batches_wakeups = request.appends.len() == 1 || request.body_bytes <= BATCHED_WAKEUP_BYTES_MAX;
     let options = Append {
         needs_in_sync_min: request.acks == -1,
         origin: AppendOrigin::Client,
         transaction_version: 0,
     };
-    let append_each = || {
-        for (index, (append, mut batch)) in request.appends.iter_mut().zip(records).enumerate() {
+    let mut append_each = || {
+        for (index, append) in request.appends.iter_mut().enumerate() {
             let Some(partition) = &append.partition else { continue };
-            batch.verification = append.verification;
+            let batch = Submission {
+                bytes: append.records_mut(&mut request.body),
+                checked: append.checked.take(),
+                verification: append.verification,
+                expected_offset: None,
+            };
             let mut write = partition.append(batch, options);
             match write.try_result() {
-                Some(result) => record_result(append, broker, request.acks, &result),
+                Some(result) => record_result(append, &request.broker, request.acks, &result),
                 None => queued.push(QueuedAppend { index, write }),
             }
         }
@@ -90,11 +95,13 @@ pub(super) fn append_all(
 }
 
 /// Waits for the queued appends, however long their disks take, and stores the results in `request`.
-pub(super) async fn finish_queued(broker: &Broker, request: &mut PendingProduce, queued: Vec<QueuedAppend>) {
+pub(super) async fn finish_queued(request: &mut PendingProduce, queued: Vec<QueuedAppend>) {
     for QueuedAppend { index, write } in queued {
         let result = write.result().await;
-        record_result(&mut request.appends[index], broker, request.acks, &result);
+        record_result(&mut request.appends[index], &request.broker, request.acks, &result);
     }
+    // As in Kafka, the producer's timeout limits the wait for the followers, and not for the leader's disk.
+    request.arrived = request.broker.io.clock.monotonic();
 }
 
 /// Stores the result of an append in the partition's reply, and counts it.

@@ -9,13 +9,12 @@ use std::sync::Arc;
 use klamm_types::ErrorCode;
 
 use super::parsing::{NAMES_MAX, check_records, find_partition};
-use super::state::{CopiedRecords, PendingProduce};
-use crate::broker::Broker;
+use super::state::PendingProduce;
 use crate::session::{RequestedPartition, Session};
 
 /// Returns whether this broker may be about to lead a partition that it has rejected. That is possible if the partition is
 /// still unknown or was only just assigned to this broker.
-pub(super) fn has_pending_partitions(request: &PendingProduce, broker: &Broker) -> bool {
+pub(super) fn has_pending_partitions(request: &PendingProduce) -> bool {
     let mut errors = request.appends.iter().map(|append| ErrorCode(append.reply.error_code));
     // Do not wait if very many partitions were rejected. No real client produces to so many new partitions, and looking
     // them up again would stall other connections.
@@ -29,20 +28,19 @@ pub(super) fn has_pending_partitions(request: &PendingProduce, broker: &Broker) 
     }
     errors.clone().any(is_unknown)
         || errors.any(is_retriable_with_metadata)
-            && !broker
+            && !request
+                .broker
                 .resources
                 .led_partitions(&rejected_partitions(request))
                 .is_empty()
 }
 
 /// Waits until the metadata has all rejected partitions, or for a timeout, and then looks them up again.
-pub(super) async fn wait_for_partitions(request: &mut PendingProduce, broker: &Arc<Broker>, records: &[CopiedRecords]) {
-    broker
-        .resources
-        .wait_for_partitions(&rejected_partitions(request))
-        .await;
-    request.arrived = broker.io.clock.monotonic();
-    find_rejected(request, broker, records);
+pub(super) async fn wait_for_partitions(request: &mut PendingProduce) {
+    let rejected = rejected_partitions(request);
+    request.broker.resources.wait_for_partitions(&rejected).await;
+    request.arrived = request.broker.io.clock.monotonic();
+    find_rejected(request);
 }
 
 fn rejected_partitions(request: &PendingProduce) -> Vec<RequestedPartition> {
@@ -59,14 +57,15 @@ fn rejected_partitions(request: &PendingProduce) -> Vec<RequestedPartition> {
 }
 
 /// Looks up the rejected partitions again.
-fn find_rejected(request: &mut PendingProduce, broker: &Arc<Broker>, records: &[CopiedRecords]) {
+fn find_rejected(request: &mut PendingProduce) {
     let mut appends = std::mem::take(&mut request.appends);
-    let session = Session::new(broker, request.call());
-    let mut remaining = appends.iter_mut().zip(records);
+    let session = Session::new(&request.broker, request.call());
+    let mut remaining = appends.iter_mut();
     for topic in &request.topics {
-        for (append, (bytes, _)) in remaining.by_ref().take(topic.partitions_count) {
+        for append in remaining.by_ref().take(topic.partitions_count) {
             if is_retriable_with_metadata(ErrorCode(append.reply.error_code)) {
                 let lookup = find_partition(&session, topic, append.reply.index);
+                let bytes = append.records(&request.body);
                 append.set_partition(
                     lookup.and_then(|replica| check_records(&request.client, replica, request.to.version, bytes)),
                 );

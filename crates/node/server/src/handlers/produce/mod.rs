@@ -4,7 +4,8 @@
 //! topic IDs instead of names in 13. acks is 0 (no response; an error closes the connection), 1 (the leader has the
 //! records) or -1 (all in-sync replicas have them).
 //!
-//! This file runs the stages in order. Each stage has its own file:
+//! This file runs the stages in order. A connection awaits [`PendingProduce::store`], and queues [`PendingProduce::commit`], so that
+//! it can store further requests under the rule of [`work_ahead`]. Each stage has its own file:
 //!
 //! | stage | action | skipped if |
 //! |---|---|---|
@@ -25,54 +26,127 @@ mod response;
 mod schemas;
 mod state;
 mod verification;
+mod work_ahead;
 
-use std::sync::Arc;
-use std::time::Duration;
+use bytes::{Buf, BytesMut};
 
-use klamm_records::validate::Budget;
-use klamm_registry_runtime::validation::Stage;
-use klamm_replica::Submission;
-
-use self::append::{QueuedAppend, append_all, backlogged, check_within, finish_queued, wait_for_backlogs};
+use self::append::{append_all, finish_queued, validate_inline, wait_for_backlogs};
 use self::commit_wait::{is_complete, wait_for_commits};
 use self::metadata_wait::{has_pending_partitions, wait_for_partitions};
 use self::parsing::parse_request;
-use self::response::respond;
-use self::schemas::{fail_overtaking_batches, fail_remaining, has_validated_topics, run_stage};
-use self::state::{CopiedRecords, PendingProduce};
-use self::verification::{StartedVerification, start_verifications, verify_claims};
-use crate::broker::Broker;
-use crate::request::{Call, DeferredResponses, HandlerOutcome, RequestError, ResponseBuffer};
+use self::response::write_response;
+use self::schemas::{has_validated_topics, validate_schemas, validate_schemas_inline};
+use self::verification::{start_verifications, verify_claims};
+use crate::quota::{MemoryPool, MemoryReservation};
+use crate::request::{Call, HandlerOutcome, RequestError, ResponseBuffer};
 use crate::session::Session;
 
 pub(crate) use parsing::has_many_names;
+pub(crate) use state::PendingProduce;
+pub(crate) use work_ahead::{UnansweredBatches, WaitReason};
 
 pub(crate) fn handle(
     session: &Session<'_>,
-    body: &mut [u8],
-    out: &mut ResponseBuffer,
+    body: &[u8],
+    _: &mut ResponseBuffer,
 ) -> Result<HandlerOutcome, RequestError> {
-    let broker = session.broker;
-    let (request, records) = parse_request(session, body)?;
-    let is_pending = has_pending_partitions(&request, broker);
-    if request.acks != -1 && (is_pending || request.appends.iter().any(|append| append.partition.is_some())) {
-        let early_failover = broker.lifecycle.session().early_failover();
+    let request = parse_request(session, body)?;
+    let may_append =
+        || request.appends.iter().any(|append| append.partition.is_some()) || has_pending_partitions(&request);
+    if request.acks != -1 && may_append() {
+        let early_failover = session.broker.lifecycle.session().early_failover();
         early_failover.record_write(|| describe_write(session.call, request.acks));
     }
-    if is_pending {
-        return Ok(HandlerOutcome::defer_responses(wait_and_append(
-            request,
-            broker.clone(),
-            copy_records(records),
-        )));
+    Ok(HandlerOutcome::Produce(Box::new(request)))
+}
+
+impl PendingProduce {
+    /// Appends the records of `frame`, from which this request was parsed. `pool` is charged while other threads process them.
+    /// A request that only waits is not charged, because it may be waiting for requests that need the same pool.
+    ///
+    /// The rare waits are boxed to keep the future small.
+    pub(crate) async fn store(mut self: Box<Self>, mut frame: BytesMut, pool: Option<MemoryPool>) -> Box<Self> {
+        frame.advance(frame.len() - self.body_bytes);
+        self.body = frame;
+        self.arrived = self.broker.io.clock.monotonic();
+        if has_pending_partitions(&self) {
+            Box::pin(wait_for_partitions(&mut self)).await;
+        }
+        let verifications = start_verifications(&self);
+        if !verifications.is_empty() {
+            Box::pin(verify_claims(&mut self, verifications)).await;
+        }
+        if has_validated_topics(&self) && !validate_schemas_inline(&mut self) {
+            self = Box::pin(validate_schemas(self, pool.as_ref())).await;
+        }
+        let queued;
+        if validate_inline(&mut self) {
+            queued = append_all(&mut self);
+        } else {
+            // The disk or the validation may be slow, so keep serving the other connections.
+            let _charge = self.charge(pool.as_ref());
+            Box::pin(wait_for_backlogs(&mut self)).await;
+            (self, queued) = Box::pin(compute(self, None, append_all)).await;
+        }
+        self.body = BytesMut::new();
+        if !queued.is_empty() {
+            let _charge = self.charge(pool.as_ref());
+            Box::pin(finish_queued(&mut self, queued)).await;
+        }
+        if !self.is_committed() {
+            self.waiting = Some(self.broker.metrics.waiting_produces.increment_scoped());
+        }
+        self
     }
-    let started = start_verifications(&request, broker, records.iter().map(|submission| &*submission.bytes));
-    if !started.is_empty() {
-        let is_retried = request.is_retried();
-        let appending = verify_and_append(request, broker.clone(), started, copy_records(records));
-        return Ok(HandlerOutcome::defer_responses(appending).cancel_on_close(is_retried));
+
+    /// Returns whether the response was ready when the request had been stored.
+    pub(crate) fn is_ready(&self) -> bool {
+        self.waiting.is_none()
     }
-    check_schemas_and_append(request, broker, records, out)
+
+    /// Returns whether every append has been committed or has failed.
+    pub(crate) fn is_committed(&mut self) -> bool {
+        self.appends.iter_mut().all(|append| is_complete(append, &self.broker))
+    }
+
+    /// Waits until [`Self::is_committed`] holds, or until the producer's timeout.
+    pub(crate) async fn commit(mut self: Box<Self>) -> Box<Self> {
+        let time_left = self.arrived.plus(self.timeout).since(self.broker.io.clock.monotonic());
+        wait_for_commits(&mut self.appends, &self.broker, time_left).await;
+        self
+    }
+
+    pub(crate) fn respond(&mut self, out: &mut ResponseBuffer) -> Result<(), RequestError> {
+        if self.waiting.take().is_some() {
+            let latency = self.broker.io.clock.monotonic().since(self.arrived);
+            self.broker.metrics.commit_latency.record(latency);
+        }
+        let start = out.size();
+        let written = write_response(self, out);
+        if let Some(logged) = self.logged.take() {
+            logged.complete(written.as_ref().map(|()| out.since(start)));
+        }
+        written
+    }
+
+    fn charge(&self, pool: Option<&MemoryPool>) -> Option<MemoryReservation> {
+        pool.map(|pool| pool.charge(self.body_bytes))
+    }
+}
+
+/// Runs `job` on a compute thread.
+async fn compute<T: Send + 'static>(
+    mut request: Box<PendingProduce>,
+    pool: Option<&MemoryPool>,
+    job: impl FnOnce(&mut PendingProduce) -> T + Send + 'static,
+) -> (Box<PendingProduce>, T) {
+    let _charge = request.charge(pool);
+    let threads = request.broker.io.disk_threads.clone();
+    let job = move || {
+        let result = job(&mut request);
+        (request, result)
+    };
+    threads.compute(job).await
 }
 
 fn describe_write(call: Call<'_>, acks: i16) -> String {
@@ -83,202 +157,3 @@ fn describe_write(call: Call<'_>, acks: i16) -> String {
         call.client.peer.ip()
     )
 }
-
-/// Waits until the metadata has all requested partitions or a timeout expires, and then continues with the append.
-async fn wait_and_append(
-    mut request: PendingProduce,
-    broker: Arc<Broker>,
-    records: Vec<CopiedRecords>,
-) -> DeferredResponses {
-    wait_for_partitions(&mut request, &broker, &records).await;
-    let started = start_verifications(&request, &broker, records.iter().map(|(bytes, _)| bytes.as_slice()));
-    verify_and_append(request, broker, started, records).await
-}
-
-/// Verifies with the coordinators that the partitions belong to their transactions, and appends the verified records.
-async fn verify_and_append(
-    mut request: PendingProduce,
-    broker: Arc<Broker>,
-    started: Vec<StartedVerification>,
-    mut records: Vec<CopiedRecords>,
-) -> DeferredResponses {
-    verify_claims(&mut request, &broker, started).await;
-    let mut responses = ResponseBuffer::default();
-    let next = check_schemas_and_append(request, &broker, to_submissions(&mut records), &mut responses);
-    DeferredResponses { responses, next }
-}
-
-/// Validates the schemas of the topics that require it, and continues with the append.
-fn check_schemas_and_append(
-    mut request: PendingProduce,
-    broker: &Arc<Broker>,
-    mut records: Vec<Submission<'_>>,
-    out: &mut ResponseBuffer,
-) -> Result<HandlerOutcome, RequestError> {
-    if has_validated_topics(&request) {
-        fail_overtaking_batches(&mut request, broker, &records);
-        if !run_stage(&mut request, broker, &mut records, Stage::Inline) {
-            return Ok(offload_schemas(
-                request,
-                broker.clone(),
-                copy_records(records),
-                Stage::Offloaded,
-            ));
-        }
-    }
-    validate_and_append(request, broker, records, out)
-}
-
-/// Runs a stage of schema validation on another thread, and continues with the next stage or the append.
-fn offload_schemas(
-    mut request: PendingProduce,
-    broker: Arc<Broker>,
-    mut records: Vec<CopiedRecords>,
-    stage: Stage,
-) -> HandlerOutcome {
-    let job_broker = broker.clone();
-    let job = move || {
-        let mut batches = to_submissions(&mut records);
-        let is_complete = run_stage(&mut request, &job_broker, &mut batches, stage);
-        let results: Vec<_> = batches.into_iter().map(|batch| batch.checked).collect();
-        for ((_, checked), result) in records.iter_mut().zip(results) {
-            *checked = result;
-        }
-        (request, records, is_complete)
-    };
-    HandlerOutcome::offload(async move {
-        let (request, mut records, is_complete) = broker.io.disk_threads.compute(job).await;
-        let mut responses = ResponseBuffer::default();
-        let next = if is_complete {
-            validate_and_append(request, &broker, to_submissions(&mut records), &mut responses)
-        } else {
-            assert_eq!(stage, Stage::Offloaded, "the last stage must give every batch a result");
-            Ok(defer_until_registry_is_current(request, broker, records))
-        };
-        DeferredResponses { responses, next }
-    })
-}
-
-/// Waits for the registry's barrier. The connection releases its request memory, which the registry's own requests need.
-fn defer_until_registry_is_current(
-    mut request: PendingProduce,
-    broker: Arc<Broker>,
-    mut records: Vec<CopiedRecords>,
-) -> HandlerOutcome {
-    // Half of the timeout remains for replication, and for the response to arrive before the producer stops waiting.
-    let timeout = request.timeout / 2;
-    HandlerOutcome::defer_responses(async move {
-        let barrier = broker.schema_validator.barrier(timeout.max(BARRIER_TIMEOUT_MIN)).await;
-        let mut responses = ResponseBuffer::default();
-        let next = match barrier {
-            Ok(()) => Ok(offload_schemas(request, broker, records, Stage::AfterBarrier)),
-            Err(reason) => {
-                let mut batches = to_submissions(&mut records);
-                fail_remaining(&mut request, &broker, &mut batches, &reason);
-                validate_and_append(request, &broker, batches, &mut responses)
-            }
-        };
-        DeferredResponses { responses, next }
-    })
-}
-
-/// Appends the records of all partitions and writes the response if it is ready.
-fn validate_and_append(
-    mut request: PendingProduce,
-    broker: &Arc<Broker>,
-    mut records: Vec<Submission<'_>>,
-    out: &mut ResponseBuffer,
-) -> Result<HandlerOutcome, RequestError> {
-    let is_retried = request.is_retried();
-    let mut budget = Budget::default();
-    let mut appends = request.appends.iter().zip(&mut records);
-    if !appends.all(|(append, records)| backlogged(append).is_none() && check_within(append, &mut budget, records)) {
-        // The disk or the validation may be slow, so keep serving the other connections.
-        let appending = append_offloaded(request, broker.clone(), copy_records(records));
-        return Ok(HandlerOutcome::offload(appending).cancel_on_close(is_retried));
-    }
-    let queued = append_all(broker, &mut request, records);
-    if !queued.is_empty() {
-        let finishing = finish_appends(request, broker.clone(), queued);
-        return Ok(HandlerOutcome::offload(finishing).cancel_on_close(is_retried));
-    }
-    write_response(request, broker, out)
-}
-
-/// Waits for saturated disks, and then validates and appends the records of all partitions on another thread.
-async fn append_offloaded(
-    mut request: PendingProduce,
-    broker: Arc<Broker>,
-    mut records: Vec<CopiedRecords>,
-) -> DeferredResponses {
-    wait_for_backlogs(&mut request, &broker, &records).await;
-    let job_broker = broker.clone();
-    let job = move || {
-        let queued = append_all(&job_broker, &mut request, to_submissions(&mut records));
-        (request, queued)
-    };
-    let (request, queued) = broker.io.disk_threads.compute(job).await;
-    finish_appends(request, broker, queued).await
-}
-
-/// Waits for the queued appends, and writes the response if it is ready.
-async fn finish_appends(
-    mut request: PendingProduce,
-    broker: Arc<Broker>,
-    queued: Vec<QueuedAppend>,
-) -> DeferredResponses {
-    if !queued.is_empty() {
-        finish_queued(&broker, &mut request, queued).await;
-        // As in Kafka, the producer's timeout limits the wait for the followers, and not for the leader's disk.
-        request.arrived = broker.io.clock.monotonic();
-    }
-    let mut responses = ResponseBuffer::default();
-    let next = write_response(request, &broker, &mut responses);
-    DeferredResponses { responses, next }
-}
-
-/// Writes the response, or defers it until the records are committed.
-fn write_response(
-    mut request: PendingProduce,
-    broker: &Arc<Broker>,
-    out: &mut ResponseBuffer,
-) -> Result<HandlerOutcome, RequestError> {
-    if request.appends.iter_mut().all(|append| is_complete(append, broker)) {
-        return respond(request, broker, out).map(|()| HandlerOutcome::Done);
-    }
-    let broker = broker.clone();
-    let waiting = broker.metrics.waiting_produces.increment_scoped();
-    Ok(HandlerOutcome::defer_responses(async move {
-        let clock = &broker.io.clock;
-        let time_left = request.arrived.plus(request.timeout).since(clock.monotonic());
-        wait_for_commits(&mut request.appends, &broker, time_left).await;
-        broker
-            .metrics
-            .commit_latency
-            .record(clock.monotonic().since(request.arrived));
-        drop(waiting);
-        let mut responses = ResponseBuffer::default();
-        let next = respond(request, &broker, &mut responses).map(|()| HandlerOutcome::Done);
-        DeferredResponses { responses, next }
-    }))
-}
-
-/// Copies records that must outlive their request.
-fn copy_records(records: Vec<Submission<'_>>) -> Vec<CopiedRecords> {
-    let copied = records
-        .into_iter()
-        .map(|submission| (submission.bytes.to_vec(), submission.checked));
-    copied.collect()
-}
-
-/// Prepares copied records for the append, reusing their validation results.
-fn to_submissions(records: &mut [CopiedRecords]) -> Vec<Submission<'_>> {
-    let submissions = records.iter_mut().map(|(bytes, checked)| Submission {
-        checked: checked.take(),
-        ..Submission::from(bytes.as_mut_slice())
-    });
-    submissions.collect()
-}
-
-/// The minimum wait for the registry, because a producer that does not wait for replication may send a timeout of 0.
-const BARRIER_TIMEOUT_MIN: Duration = Duration::from_secs(1);

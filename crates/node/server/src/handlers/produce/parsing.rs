@@ -1,16 +1,17 @@
 //! Stage 1 of Produce: decodes a request, authorizes it, and finds its partitions.
 
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::BytesMut;
+use klamm_io::Monotonic;
 use klamm_protocol::Decoder;
 use klamm_protocol::frame::range_within;
 use klamm_protocol::header::decode_request_header;
 use klamm_protocol::messages::produce_request::ProduceRequestRef;
 use klamm_records::validate::{ValidationError, check_produce};
 use klamm_records::{BatchError, BatchHeader};
-use klamm_replica::{Partition, Submission};
+use klamm_replica::Partition;
 use klamm_types::{ErrorCode, PartitionId, ProducerEpoch, ProducerId, Uuid};
 
 use super::state::{PartitionAppend, PendingProduce, RequestedTopic};
@@ -21,20 +22,15 @@ use crate::internal_topics::AUDIT_TOPIC;
 use crate::request::{Client, RequestError, keep_last_records};
 use crate::session::{Session, Topic};
 
-/// Parses a request, and applies the checks that do not need the log. Also returns the records of each partition.
-pub(super) fn parse_request<'a>(
-    session: &Session<'_>,
-    body: &'a mut [u8],
-) -> Result<(PendingProduce, Vec<Submission<'a>>), RequestError> {
+/// Parses a request, and applies the checks that do not need the log.
+pub(super) fn parse_request(session: &Session<'_>, body: &[u8]) -> Result<PendingProduce, RequestError> {
     let Session { broker, call } = *session;
-    let arrived = broker.io.clock.monotonic();
     let quota_throttle_ms = broker.quotas.charge_produce(call, body.len() as f64);
     let mut parsed = ProduceRequestRef::decode(&mut Decoder::new(body), call.version)?;
     keep_last_records(&mut parsed.topic_data);
     let request_error = check_request(session, &parsed);
     let mut topics = Vec::with_capacity(parsed.topic_data.len());
     let mut appends = Vec::with_capacity(parsed.topic_data.len());
-    let mut ranges = Vec::with_capacity(parsed.topic_data.len());
     for topic in &parsed.topic_data {
         topics.push(RequestedTopic {
             name: topic.name.to_owned(),
@@ -49,15 +45,18 @@ pub(super) fn parse_request<'a>(
                 None => locate(session, authorized, partition.index),
             };
             let lookup = lookup.and_then(|replica| check_records(call.client, replica, call.version, bytes));
-            appends.push(PartitionAppend::new(partition.index, lookup));
-            ranges.push(range_within(body, bytes).unwrap_or_default());
+            let records = range_within(body, bytes).unwrap_or_default();
+            appends.push(PartitionAppend::new(partition.index, body, records, lookup));
         }
     }
-    let request = PendingProduce {
+    Ok(PendingProduce {
+        broker: broker.clone(),
+        body: BytesMut::new(),
+        body_bytes: body.len(),
         client: call.client.clone(),
         to: call.to,
         acks: parsed.acks,
-        arrived,
+        arrived: Monotonic::default(),
         timeout: Duration::from_millis(u64::try_from(parsed.timeout_ms).unwrap_or(0)),
         quota_throttle_ms,
         transactional_id: parsed
@@ -66,10 +65,9 @@ pub(super) fn parse_request<'a>(
             .map(Arc::from),
         topics,
         appends,
-    };
-    let mut rest = RemainingBytes { bytes: body, start: 0 };
-    let records = ranges.into_iter().map(|range| Submission::from(rest.take(range)));
-    Ok((request, records.collect()))
+        waiting: None,
+        logged: None,
+    })
 }
 
 /// Returns whether the request in `frame` names more than [`NAMES_MAX`] topics and partitions.
@@ -108,29 +106,6 @@ pub(super) fn check_records(
     let batch = check_produce(version, records).map_err(|e| map_validation_error(&e, records))?;
     client.traits.record_batch(&partition, batch.producer_id().0 >= 0);
     Ok(partition)
-}
-
-/// The remaining bytes of a request, from which records are split off to be modified in place.
-struct RemainingBytes<'a> {
-    bytes: &'a mut [u8],
-    /// The position of `bytes` in the request.
-    start: usize,
-}
-
-impl<'a> RemainingBytes<'a> {
-    /// Splits off the bytes in `range`. Returns an empty slice if `range` does not come after all ranges that were taken
-    /// earlier.
-    fn take(&mut self, range: Range<usize>) -> &'a mut [u8] {
-        let skipped = range.start.checked_sub(self.start);
-        match skipped.filter(|skipped| skipped + range.len() <= self.bytes.len()) {
-            Some(skipped) => {
-                let (taken, rest) = std::mem::take(&mut self.bytes).split_at_mut(skipped + range.len());
-                (self.bytes, self.start) = (rest, range.end);
-                taken.get_mut(skipped..).unwrap_or_default()
-            }
-            None => Default::default(),
-        }
-    }
 }
 
 /// Returns the error that rejects the whole request, if there is one. The batch headers determine whether the request is

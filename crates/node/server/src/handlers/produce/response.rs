@@ -1,7 +1,5 @@
 //! Stage 7 of Produce: builds the response.
 
-use std::sync::Arc;
-
 use klamm_protocol::messages::produce_response::{
     NodeEndpoint, PartitionProduceResponse, ProduceResponse, TopicProduceResponse,
 };
@@ -10,25 +8,17 @@ use klamm_types::{ErrorCode, PartitionId, TopicName, Uuid};
 use super::rejection_log::log_rejection;
 use super::state::{PendingProduce, RequestedTopic};
 use crate::authorization::Operation;
-use crate::broker::Broker;
 use crate::fetch_session::TopicRef;
 use crate::handlers::current_leader::{CurrentLeader, report_leader};
 use crate::request::{RequestError, ResponseBuffer};
 use crate::session::Session;
 
-pub(super) fn respond(
-    mut request: PendingProduce,
-    broker: &Arc<Broker>,
-    out: &mut ResponseBuffer,
-) -> Result<(), RequestError> {
+pub(super) fn write_response(request: &mut PendingProduce, out: &mut ResponseBuffer) -> Result<(), RequestError> {
     let mut failures = 0;
-    let throttle_times = request.appends.iter().map(|append| append.throttle_ms);
-    let throttle_ms = throttle_times.max().unwrap_or(0);
+    let throttle_time_ms = request.throttle_ms();
     let mut appends = std::mem::take(&mut request.appends).into_iter();
     let mut response = ProduceResponse {
-        throttle_time_ms: i32::try_from(throttle_ms)
-            .unwrap_or(i32::MAX)
-            .max(request.quota_throttle_ms),
+        throttle_time_ms,
         responses: Vec::with_capacity(request.topics.len()),
         ..Default::default()
     };
@@ -36,7 +26,7 @@ pub(super) fn respond(
         let replies = appends.by_ref().take(topic.partitions_count).map(|append| {
             if append.reply.error_code != 0 {
                 failures += 1;
-                log_rejection(broker, &request.client, &topic, &append, failures);
+                log_rejection(&request.broker, &request.client, &topic, &append, failures);
             }
             append.reply
         });
@@ -44,7 +34,7 @@ pub(super) fn respond(
         for failed in partition_responses.iter_mut().filter(|reply| reply.error_code != 0) {
             let error = ErrorCode(failed.error_code);
             if error == ErrorCode::NOT_LEADER_OR_FOLLOWER && request.to.version >= FIRST_VERSION_WITH_LEADERS {
-                add_current_leader(&request, broker, &topic, failed, &mut response.node_endpoints);
+                add_current_leader(request, &topic, failed, &mut response.node_endpoints);
             }
         }
         response.responses.push(TopicProduceResponse {
@@ -69,7 +59,6 @@ pub(super) fn respond(
 
 fn add_current_leader(
     request: &PendingProduce,
-    broker: &Arc<Broker>,
     topic: &RequestedTopic,
     reply: &mut PartitionProduceResponse,
     endpoints: &mut Vec<NodeEndpoint>,
@@ -78,7 +67,7 @@ fn add_current_leader(
         Uuid::ZERO => TopicRef::Name(TopicName::new(&topic.name)),
         id => TopicRef::Id(id),
     };
-    let session = Session::new(broker, request.call());
+    let session = Session::new(&request.broker, request.call());
     let index = PartitionId(reply.index);
     let Some(leader) = CurrentLeader::find(&session, &topic, index, Operation::Write) else {
         return;

@@ -1,21 +1,30 @@
 //! The state that the stages of Produce pass on: the request, and each of its partitions.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::BytesMut;
 use klamm_io::Monotonic;
+use klamm_io::metrics::GaugeGuard;
 use klamm_log::VerificationGuard;
 use klamm_protocol::ApiKey;
 use klamm_protocol::messages::produce_response::{BatchIndexAndErrorMessage, PartitionProduceResponse};
+use klamm_records::BatchHeader;
 use klamm_records::validate::CheckedBatch;
 use klamm_replica::Partition;
 use klamm_types::{LeaderEpoch, Offset, Uuid};
 
+use crate::broker::Broker;
 use crate::error_code::Failure;
-use crate::request::{Call, Client, ReplyTo};
+use crate::request::{Call, Client, LoggedRequest, ReplyTo};
 
 /// A Produce request that has no response yet.
-pub(super) struct PendingProduce {
+pub(crate) struct PendingProduce {
+    pub(super) broker: Arc<Broker>,
+    /// The body of the request while it is being stored, and empty otherwise.
+    pub(super) body: BytesMut,
+    pub(super) body_bytes: usize,
     pub(super) client: Client,
     pub(super) to: ReplyTo,
     /// How many replicas must have the records; -1 for all that are in sync.
@@ -30,6 +39,9 @@ pub(super) struct PendingProduce {
     pub(super) topics: Vec<RequestedTopic>,
     /// The partitions of all topics, in the same order.
     pub(super) appends: Vec<PartitionAppend>,
+    /// Counts the request in Kafka's purgatory metric while it waits for its commit.
+    pub(super) waiting: Option<GaugeGuard>,
+    pub(crate) logged: Option<Box<LoggedRequest>>,
 }
 
 /// A topic as the request names it.
@@ -43,6 +55,11 @@ pub(super) struct RequestedTopic {
 pub(super) struct PartitionAppend {
     /// The target partition, or `None` if the records were already rejected.
     pub(super) partition: Option<Arc<Partition>>,
+    /// The position of the records in the request's body.
+    pub(super) records: Range<usize>,
+    pub(super) is_idempotent: bool,
+    /// The result of the validation, until the append takes it.
+    pub(super) checked: Option<klamm_log::Result<CheckedBatch>>,
     /// The appended records that are not yet committed.
     pub(super) pending_commit: Option<PendingCommit>,
     pub(super) reply: PartitionProduceResponse,
@@ -61,13 +78,16 @@ pub(super) struct PendingCommit {
     pub(super) leader_epoch: LeaderEpoch,
 }
 
-/// Records copied out of their request, with the validation result if they were already validated.
-pub(super) type CopiedRecords = (Vec<u8>, Option<klamm_log::Result<CheckedBatch>>);
-
 impl PendingProduce {
     /// Returns whether the producer learns that the request has failed if its connection closes.
-    pub(super) fn is_retried(&self) -> bool {
+    pub(crate) fn is_retried(&self) -> bool {
         self.acks != 0
+    }
+
+    /// Returns the time for which a quota or a slow disk mutes the connection after the response.
+    pub(crate) fn throttle_ms(&self) -> i32 {
+        let disk_ms = self.appends.iter().map(|append| append.throttle_ms).max().unwrap_or(0);
+        i32::try_from(disk_ms).unwrap_or(i32::MAX).max(self.quota_throttle_ms)
     }
 
     /// Reconstructs the request's [`Call`], without a client ID.
@@ -83,9 +103,13 @@ impl PendingProduce {
 }
 
 impl PartitionAppend {
-    pub(super) fn new(index: i32, lookup: Result<Arc<Partition>, Failure>) -> Self {
+    pub(super) fn new(index: i32, body: &[u8], records: Range<usize>, lookup: Result<Arc<Partition>, Failure>) -> Self {
+        let header = BatchHeader::parse(&body[records.clone()]);
         let mut append = Self {
             partition: None,
+            records,
+            is_idempotent: matches!(header, Ok(Some(header)) if header.has_producer_id()),
+            checked: None,
             pending_commit: None,
             reply: PartitionProduceResponse {
                 index,
@@ -97,6 +121,15 @@ impl PartitionAppend {
         };
         append.set_partition(lookup);
         append
+    }
+
+    pub(super) fn records<'a>(&self, body: &'a [u8]) -> &'a [u8] {
+        &body[self.records.clone()]
+    }
+
+    /// Returns the records for a validation or an append, which change them in place.
+    pub(super) fn records_mut<'a>(&self, body: &'a mut [u8]) -> &'a mut [u8] {
+        &mut body[self.records.clone()]
     }
 
     /// Sets the target partition, or the error that rejects the records.

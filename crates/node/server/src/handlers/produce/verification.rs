@@ -13,7 +13,6 @@ use klamm_transactions::Producer;
 use klamm_types::ErrorCode;
 
 use super::state::PendingProduce;
-use crate::broker::Broker;
 use crate::error_code::{Failure, map_partition_error, map_verification_error};
 
 /// A transactional batch whose partition may not belong to its transaction yet.
@@ -31,15 +30,12 @@ enum Guard {
 }
 
 /// Returns the batches that may have to be verified before they are appended. The list is usually empty.
-pub(super) fn start_verifications<'a>(
-    request: &PendingProduce,
-    broker: &Broker,
-    records: impl Iterator<Item = &'a [u8]>,
-) -> Vec<StartedVerification> {
+pub(super) fn start_verifications(request: &PendingProduce) -> Vec<StartedVerification> {
     let mut started = Vec::new();
     let adds_partitions = request.to.version >= FIRST_VERSION_ADDING_PARTITIONS;
     let is_enabled = || {
-        broker
+        request
+            .broker
             .configs
             .node()
             .get(keys::TRANSACTION_PARTITION_VERIFICATION_ENABLE)
@@ -47,7 +43,8 @@ pub(super) fn start_verifications<'a>(
     if request.transactional_id.is_none() || !(adds_partitions || is_enabled()) {
         return started;
     }
-    for (index, (append, records)) in request.appends.iter().zip(records).enumerate() {
+    for (index, append) in request.appends.iter().enumerate() {
+        let records = append.records(&request.body);
         let (Some(partition), Ok(Some(header))) = (&append.partition, BatchHeader::parse(records)) else {
             continue;
         };
@@ -72,7 +69,7 @@ pub(super) fn start_verifications<'a>(
 }
 
 /// Verifies the batches with the coordinator, and rejects the records of the partitions that fail.
-pub(super) async fn verify_claims(request: &mut PendingProduce, broker: &Broker, started: Vec<StartedVerification>) {
+pub(super) async fn verify_claims(request: &mut PendingProduce, started: Vec<StartedVerification>) {
     // Parsing has rejected a request whose transactional batches have different producers.
     let (Some(transactional_id), Some(first)) = (request.transactional_id.clone(), started.first()) else {
         return;
@@ -100,7 +97,7 @@ pub(super) async fn verify_claims(request: &mut PendingProduce, broker: &Broker,
     if claim.partitions.is_empty() {
         return;
     }
-    let errors = broker.resources.verify_transaction(&claim).await;
+    let errors = request.broker.resources.verify_transaction(&claim).await;
     for append in &mut request.appends {
         let partition = append.partition.as_ref();
         if let Some(error) = partition.and_then(|partition| errors.get(partition.name())) {
