@@ -208,7 +208,7 @@ fn a_node_is_in_sync_regardless_of_the_other_nodes() {
         cluster.output(REPLICATED).await;
         check(&cluster, "--in-sync 3", 0, &[]).await;
         check(&cluster, "--in-sync 7", 2, &["neither a registered broker nor a voter"]).await;
-        check(&cluster, "--in-sync 3 --wait-healthy", 1, &["cannot be combined"]).await;
+        check(&cluster, "--in-sync 3 --wait-healthy", 1, &["cannot be used with"]).await;
         cluster.kill(3);
         time::sleep(Duration::from_secs(30)).await;
         check(&cluster, "--in-sync 1", 0, &["The cluster is not healthy"]).await;
