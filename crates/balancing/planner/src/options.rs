@@ -76,10 +76,6 @@ impl Goal {
             Self::Traffic => "traffic",
         }
     }
-
-    pub fn from_name(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|goal| goal.name() == name)
-    }
 }
 
 impl Default for Options {
