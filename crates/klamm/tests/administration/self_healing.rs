@@ -204,14 +204,15 @@ fn acks_1_writes_do_not_wait_for_a_paused_follower() {
 }
 
 #[test]
-fn a_former_controller_whose_broker_still_listens_does_not_count_as_crashed() {
+fn a_former_controller_with_acks_1_writes_that_still_listens_does_not_count_as_crashed() {
     with_cluster(|mut cluster| async move {
         let [controller, second, third] = nodes(&cluster).await;
         create_topic(&cluster, [controller, second, third]).await;
+        write_with_acks_1(&cluster, controller).await;
         cluster.kill(controller);
         let host = cluster.host(controller);
         let _listener = host.io().net.bind((host.ip, 9092).into(), &Default::default()).unwrap();
-        assert!(wait_for_leader(&cluster, second).await > Duration::from_secs(2));
+        assert!(wait_for_leader(&cluster, second).await > Duration::from_secs(8));
     });
 }
 
