@@ -255,10 +255,10 @@ fn a_follower_rolls_without_waiting_for_a_sync() {
         let names = fs::read_dir(&dir).unwrap().map(|file| file.unwrap().file_name());
         names.filter(|name| name.to_str().unwrap().ends_with(suffix)).count()
     };
-    assert_eq!((count(".log"), count(".unsynced.deleted")), (4, 3));
+    assert_eq!((count(".log"), count(".snapshot.cleaned")), (4, 3));
     pair.cluster.nodes[1].kill();
     pair.cluster.nodes[1].start();
-    wait_until(|| count(".unsynced.deleted") == 0);
+    wait_until(|| count(".snapshot.cleaned") == 0);
     assert_eq!(count(".log"), 4);
 }
 

@@ -9,6 +9,7 @@
 //!   00000000000000000000.log.deleted                      waits for file.delete.delay.ms
 //!   00000000000000000000.log.cleaned                      written by the cleaner or a split, not valid yet
 //!   00000000000000000000.log.swap                         valid, about to replace the segments of its range
+//!   00000000000000000042.snapshot.cleaned                 marks the segment that ends at this offset as unsynced
 //! ```
 
 use klamm_types::{Offset, TopicPartition, Uuid};

@@ -5,11 +5,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use klamm_builders::batches;
-use klamm_io::sim::{SimClock, SimDisk};
+use klamm_io::sim::{DiskOp, Fault, FaultKind, SimClock, SimDisk};
 use klamm_io::{Disk, OpenMode};
 use klamm_log::TruncationReason::LeaderEnd;
 use klamm_log::{
-    LogConfig, LogEnd, LogError, LogSnapshot, MissingOffsets, OpenState, PartitionLog, RecoveryEvent, Result,
+    LogConfig, LogEnd, LogError, LogSnapshot, LogStartReason, MissingOffsets, OpenState, PartitionLog, RecoveryEvent,
+    Result,
 };
 use klamm_records::{BatchBuilder, Batches};
 use klamm_types::{LeaderEpoch, Offset, Timestamp};
@@ -326,16 +327,33 @@ fn the_marker_of_a_truncated_segment_does_not_end_the_log() {
     }
 }
 
-/// A release that ignores markers may have deleted or compacted the segment since.
 #[test]
 fn a_marker_never_removes_flushed_records() {
-    for name in ["00000000000000000000.9999", "00000000000000000005.1"] {
+    for end in [5, 9] {
         for state in [unclean(9), unclean(21), after_shutdown(Offset(21))] {
             let disk = disk_with(&WITH_GAPS);
-            let marker = Path::new(DIR).join(format!("{name}.unsynced.deleted"));
+            let marker = Path::new(DIR).join(format!("{end:020}.snapshot.cleaned"));
             disk.replace(&marker, b"").unwrap();
-            assert_eq!(open(&disk, state).unwrap().log_end_offset(), Offset(21));
+            let mut log = open(&disk, state).unwrap();
+            log.flush().unwrap();
+            assert_eq!(log.log_end_offset(), Offset(21));
             assert!(!disk.exists(&marker).unwrap());
         }
     }
+}
+
+#[test]
+fn retention_syncs_no_segment_that_it_deletes_and_leaves_no_marker() {
+    let disk = SimDisk::new(1);
+    let mut log = open(&disk, OpenState::default()).unwrap();
+    (0..3).for_each(|offset| append_at(&mut log, offset));
+    log.set_high_watermark(Offset(3));
+    log.increment_log_start_offset(Offset(2), LogStartReason::LeaderStart(Offset(2)))
+        .unwrap();
+    disk.inject(Fault::always(DiskOp::Sync, FaultKind::Io).on_path(".log"));
+    assert_eq!(log.delete_old_segments().unwrap(), 1);
+    disk.clear_faults();
+    drop(log);
+    open(&disk, unclean(0)).unwrap();
+    assert_eq!(stored_offsets(&disk), [2]);
 }

@@ -46,7 +46,7 @@ fn no_append_syncs_with_group_commit() {
         }
         let active = format!("{:020}", log.segments().active_base_offset().0);
         for file in disk.list(dir).unwrap() {
-            assert!(!file.name.contains("unsynced"), "{}", file.name);
+            assert!(!file.name.ends_with(".cleaned"), "{}", file.name);
             if file.name < active {
                 assert!(disk.is_synced(&dir.join(&file.name)).unwrap(), "{}", file.name);
             }

@@ -230,7 +230,6 @@ impl RetentionPass<'_> {
             }
         }
         let start = log.segments.base_offset(count).unwrap_or(log.log_end_offset);
-        log.sync_marked_segments(start)?;
         if log.config.copying().is_none() {
             log.increment_log_start_offset(start, LogStartReason::Retention)?;
         } else if log
@@ -248,7 +247,9 @@ impl RetentionPass<'_> {
         for base_offset in &removed {
             log.snapshots.untrack(*base_offset);
         }
-        log.deletions.queue_renames(removed);
+        let markers = log.roll_markers_below(start);
+        log.untrack_roll_markers(&markers);
+        log.deletions.queue_renames(removed, markers);
         Ok(count)
     }
 }

@@ -149,22 +149,24 @@ impl PartitionLog {
             return Ok(());
         }
         self.segments.active.seal(&self.dir).map_err(LogError::into_retriable)?;
-        let marker = RollMarker {
-            base_offset: self.segments.active_base_offset(),
-            size_bytes: self.segments.active.size(),
+        let end = match self.segments.active.next_offset(&self.dir) {
+            // Recovery ends the log at the corruption in any case.
+            Err(LogError::Corrupt { .. }) => self.log_end_offset,
+            end => end?,
         };
+        let marker = (self.segments.active.size() > 0).then_some(RollMarker { end });
         self.flush_state.record_dir_change();
-        marker.create(&self.dir)?;
+        marker.map_or(Ok(()), |marker| marker.create(&self.dir))?;
         let options = self.dir.segment_options(&self.config);
         let mut next = match ActiveSegment::create_temporary(&self.dir, base_offset, options) {
-            Err(error) => return marker.remove(&self.dir).and(Err(error)),
+            Err(error) => return marker.map_or(Ok(()), |marker| marker.remove(&self.dir)).and(Err(error)),
             Ok(next) => next,
         };
         let renamed = next.rename_to_final(&self.dir);
         self.health.fail_on_any_error(renamed)?;
         next.inherited_dirty_bytes = self.dirty_bytes();
         self.segments.push(next);
-        self.roll_markers.push(marker);
+        self.roll_markers.extend(marker);
         // A follower may roll to an offset beyond its log end offset when the leader's offsets have a gap. The gap counts
         // as replicated even if the following append fails.
         if std::mem::replace(&mut self.log_end_offset, base_offset) < base_offset {
@@ -233,6 +235,45 @@ impl PartitionLog {
                 .discount_flushed_bytes(recovery_point, self.log_end_offset);
         }
         self.assert_invariants("after a flush")
+    }
+
+    /// Returns the index of the first segment with a file that may not be synced.
+    pub(super) fn first_unsynced_segment(&self) -> usize {
+        let marked = self.roll_markers.first().map(|marker| marker.end - 1);
+        let recovery_point = self.recovery_point();
+        self.segments
+            .first_index_from(marked.map_or(recovery_point, |marked| marked.min(recovery_point)))
+    }
+
+    /// Syncs the marked segments that end at or before `end`, and removes their markers. Unlike a flush, this needs no disk space.
+    pub(super) fn sync_marked_segments(&mut self, end: Offset) -> Result<()> {
+        let markers = self.roll_markers_below(end);
+        if markers.is_empty() {
+            return Ok(());
+        }
+        let indexes = markers
+            .iter()
+            .filter_map(|marker| self.segments.index_of(marker.end - 1));
+        for segment in indexes.filter_map(|index| self.segments.get(index)) {
+            for file in segment.handles(&self.dir)? {
+                file.sync_data().disk("sync a file in", self.dir.path())?;
+            }
+        }
+        self.flush_state.sync_dir(&self.dir)?;
+        RollMarker::remove_all(&markers, &self.dir)?;
+        self.untrack_roll_markers(&markers);
+        Ok(())
+    }
+
+    pub(super) fn roll_markers_below(&self, end: Offset) -> Vec<RollMarker> {
+        let markers = self.roll_markers.iter().copied();
+        markers.take_while(|marker| marker.end <= end).collect()
+    }
+
+    pub(super) fn untrack_roll_markers(&mut self, removed: &[RollMarker]) {
+        if let Some(markers) = self.roll_markers.allocated_mut() {
+            markers.retain(|marker| !removed.contains(marker));
+        }
     }
 
     /// Records the outcome of [`Writeback::wait`]. An error fails the log, like a failed sync.

@@ -177,7 +177,7 @@ pub(super) struct LogLoader<'a> {
     pub(super) log: &'a mut PartitionLog,
     pub(super) state: &'a OpenState,
     /// The files of the directory before recovery.
-    listing: &'a [DirEntry],
+    pub(super) listing: &'a [DirEntry],
     pub(super) progress: &'a mut dyn FnMut(RecoveryEvent),
 }
 
@@ -259,6 +259,9 @@ impl LogLoader<'_> {
         let mut found: BTreeMap<Offset, ListedFiles> = BTreeMap::new();
         let mut snapshots = Vec::new();
         for (name, entry) in self.listing.iter().filter_map(|e| Some((FileName::parse(&e.name)?, e))) {
+            if RollMarker::of(name).is_some() {
+                continue;
+            }
             let files = found.entry(name.offset).or_insert(ListedFiles::NONE);
             let len = entry.len;
             match name.kind {
@@ -299,56 +302,6 @@ impl LogLoader<'_> {
             }
         }
         Ok(())
-    }
-
-    /// Makes recovery start at the first segment that a crash has left unsynced. A marked segment that is missing altogether
-    /// is replaced with an empty one, in which recovery then ends the log.
-    fn load_roll_markers(&mut self, found: &mut BTreeMap<Offset, ListedFiles>) -> Result<()> {
-        if self.state.is_clean {
-            return Ok(());
-        }
-        for marker in self.listed_roll_markers() {
-            let next = found
-                .range(marker.base_offset + 1..)
-                .find(|(_, files)| files.log.is_some());
-            let Some(end) = next
-                .map(|(end, _)| *end)
-                .filter(|end| *end >= self.state.recovery_point)
-            else {
-                continue;
-            };
-            let files = found.entry(marker.base_offset).or_insert(ListedFiles::NONE);
-            if files.log.is_none() {
-                if end == self.state.recovery_point {
-                    continue;
-                }
-                let name = FileName::live(marker.base_offset, FileKind::Log);
-                self.log.dir.open(name, OpenMode::Create)?;
-                files.log = Some(0);
-            }
-            self.log.flush_state.truncate_to(marker.base_offset);
-            self.log.roll_markers.push(marker);
-        }
-        Ok(())
-    }
-
-    /// Keeps only the markers of the segments that are still sealed and complete after recovery.
-    fn remove_obsolete_roll_markers(&mut self) -> Result<()> {
-        let mut obsolete = self.listed_roll_markers();
-        let log = &mut *self.log;
-        obsolete.retain(|marker| {
-            let sealed = log.segments.sealed().iter();
-            let mut sizes = sealed.map(|segment| (segment.base_offset(), segment.size()));
-            !(log.roll_markers.contains(marker) && sizes.any(|size| size == (marker.base_offset, marker.size_bytes)))
-        });
-        log.untrack_roll_markers(&obsolete);
-        RollMarker::remove_all(&obsolete, &log.dir)
-    }
-
-    fn listed_roll_markers(&self) -> Vec<RollMarker> {
-        let mut markers = Vec::from_iter(self.listing.iter().filter_map(|entry| RollMarker::parse(&entry.name)));
-        markers.sort_unstable();
-        markers
     }
 
     fn load_log_end(&mut self, is_clean: bool) -> Result<()> {
@@ -547,7 +500,9 @@ fn list(dir: &PartitionDir) -> Result<Option<Vec<DirEntry>>> {
 fn complete_interrupted_operations(dir: &PartitionDir, listing: Vec<DirEntry>) -> Result<Vec<DirEntry>> {
     let in_state = |state| {
         let names = listing.iter().filter_map(|entry| FileName::parse(&entry.name));
-        names.filter(move |name| name.state == state).collect::<Vec<_>>()
+        names
+            .filter(move |name| name.state == state && RollMarker::of(*name).is_none())
+            .collect::<Vec<_>>()
     };
     let deleted = in_state(FileState::Deleted);
     let cleaned = in_state(FileState::Cleaned);

@@ -15,6 +15,7 @@ use klamm_io::{FileHandle, Monotonic, OpenMode};
 use klamm_types::Offset;
 
 use super::producer_snapshots::ProducerSnapshots;
+use super::roll_markers::RollMarker;
 use crate::error::Result;
 use crate::file_name::{FileKind, FileName, FileState};
 use crate::lazy_box::initial_value;
@@ -67,14 +68,18 @@ struct RenameQueue(Mutex<RenameProgress>);
 struct RenameProgress {
     /// The base offsets of the segments whose files are not renamed yet.
     waiting: VecDeque<Offset>,
+    /// The markers of those segments, which must be removed first.
+    markers: Vec<RollMarker>,
     /// The new names of the renamed files.
     renamed: Vec<FileName>,
 }
 
 impl PendingDeletions {
     /// Queues segments, oldest first, for a [`RetentionPlan`] to rename.
-    pub(super) fn queue_renames(&mut self, base_offsets: Vec<Offset>) {
-        self.renames.lock().waiting.extend(base_offsets);
+    pub(super) fn queue_renames(&mut self, base_offsets: Vec<Offset>, markers: Vec<RollMarker>) {
+        let mut progress = self.renames.lock();
+        progress.waiting.extend(base_offsets);
+        progress.markers.extend(markers);
     }
 
     /// Returns a plan that performs the queued renames.
@@ -206,6 +211,8 @@ impl RenameQueue {
             let Some(&base_offset) = progress.waiting.front() else {
                 return Ok(());
             };
+            RollMarker::remove_all(&progress.markers, dir)?;
+            progress.markers.clear();
             let renamed = rename_segment(dir, base_offset, true)?;
             progress.renamed.extend(renamed);
             // If the sync fails, it is retried before the next segment is renamed.

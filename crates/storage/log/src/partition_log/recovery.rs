@@ -2,10 +2,8 @@
 //! and its checksum is verified. The log is truncated before the first invalid batch, as in Kafka. Indexes, producer state,
 //! leader epochs and aborted transactions are rebuilt from the valid batches.
 //!
-//! The log also ends in a segment that is shorter than its [roll marker](super::roll_markers) states. Recovery interprets no other
+//! The log also ends in a segment that does not reach its [roll marker](super::roll_markers). Recovery interprets no other
 //! gap between two segments, because it looks the same as compaction.
-
-use std::cmp::Ordering;
 
 use klamm_records::Batch;
 use klamm_types::{LeaderEpoch, Offset, Timestamp};
@@ -13,6 +11,7 @@ use klamm_types::{LeaderEpoch, Offset, Timestamp};
 use super::append::AppendOrigin;
 use super::load::{LogLoader, RecoveryEvent, RecoveryProgress};
 use super::producer_checks::end_txn_marker;
+use super::roll_markers::RollMarker;
 use crate::batch_reader::{BatchReader, ReadError};
 use crate::error::{LogError, Result};
 use crate::index_builder::IndexBuilder;
@@ -131,15 +130,15 @@ impl LogLoader<'_> {
         Ok(true)
     }
 
-    /// Returns whether the segment at `index` has lost records at its end. A marked segment of the right size can still have
+    /// Returns whether the segment at `index` has lost records at its end. A segment that reaches its marker can still have
     /// the preallocated space that its roll has trimmed.
     fn is_incomplete(&self, index: usize, read: &RecoveredSegment) -> bool {
         let segments = &self.log.segments;
-        let mut markers = self.log.roll_markers.iter().rev();
-        let marker = markers.find(|marker| Some(marker.base_offset) == segments.base_offset(index));
-        match marker.map(|marker| read.scan.valid_bytes.cmp(&marker.size_bytes)) {
-            Some(Ordering::Equal) => false,
-            Some(Ordering::Less) if segments.sealed_end_offset(index) > self.state.recovery_point => true,
+        let ends_segment = |marker: &&RollMarker| segments.index_of(marker.end - 1) == Some(index);
+        let marker = self.log.roll_markers.iter().rfind(ends_segment);
+        match marker.filter(|_| index < segments.sealed().len()) {
+            Some(marker) if read.scan.next_offset == marker.end => false,
+            Some(marker) if marker.end > read.scan.next_offset.max(self.state.recovery_point) => true,
             _ => read.torn_bytes > 0,
         }
     }
