@@ -370,8 +370,7 @@ impl Driver {
         self.report_unreachable(status)
     }
 
-    /// Reports the end of this node's own connections to newly unreachable nodes. The report is needed when the previous controller's
-    /// node crashes: the broker on that node never connected to this controller, so it has no connection to close.
+    /// Reports how this node's connections to newly unreachable nodes ended, because a former controller's broker has none to close.
     fn report_unreachable(&mut self, status: &QuorumStatus) -> Result<(), QuorumError> {
         let Some(active) = &mut self.active else {
             return Ok(());
@@ -381,7 +380,6 @@ impl Driver {
             if !self.controller.has_heartbeat_from(node) {
                 let connectivity = status.close_times.connectivity(&self.io, node);
                 let change = ConnectivityChange { node, connectivity };
-                self.check_exit(change);
                 self.decide_internal(ControllerCall::ConnectivityChange(change))?;
             }
         }
@@ -389,8 +387,9 @@ impl Driver {
     }
 
     /// Probes a broker that has disconnected without consent to early failover, and reports if it has exited.
-    fn check_exit(&self, ConnectivityChange { node, connectivity }: ConnectivityChange) {
-        if connectivity == Connectivity::Disconnected
+    fn check_exit(&self, call: &ControllerCall) {
+        if let ControllerCall::ConnectivityChange(ConnectivityChange { node, connectivity }) = *call
+            && connectivity == Connectivity::Disconnected
             && self.active.is_some()
             && let Some(broker) = self.controller.broker_without_consent(node).cloned()
             && let Some(calls) = self.own_calls.upgrade()
@@ -429,9 +428,6 @@ impl Driver {
             reply,
         }) = next
         {
-            if let ControllerCall::ConnectivityChange(change) = request.call {
-                self.check_exit(change);
-            }
             // Reject a request whose deadline has passed. The client has already seen the request fail, so it must not take
             // effect now.
             if deadline.is_some_and(|deadline| deadline <= self.io.clock.monotonic()) {
@@ -454,6 +450,7 @@ impl Driver {
         reply: Option<ReplySender>,
         records: &mut Vec<Vec<u8>>,
     ) -> Result<(), QuorumError> {
+        self.check_exit(&request.call);
         let Some(active) = &mut self.active else {
             if let Some(reply) = reply {
                 // Ignore a send error, because the caller may have stopped waiting for the response.
