@@ -92,7 +92,8 @@ impl PayloadEncoder {
         Ok(encoded.with_prefix(self.id))
     }
 
-    fn check_unencrypted(&self) -> Result<(), RegistryError> {
+    /// Fails if the schema has a rule that requires encryption.
+    pub fn check_unencrypted(&self) -> Result<(), RegistryError> {
         let Some(rule) = &self.encryption_rule else {
             return Ok(());
         };

@@ -145,6 +145,7 @@ fn the_tools_write_no_encrypted_field_in_clear_text() {
         set_rules(json!({list: [rule("pii", rule_type)]}));
         let error = failure_output(&produce());
         assert!(error.contains("the rule \"pii\" of schema"), "{error}");
+        assert!(!error.contains("--value-format"), "{error}");
     }
     let mut disabled = rule("pii", "ENCRYPT");
     disabled["disabled"] = json!(true);

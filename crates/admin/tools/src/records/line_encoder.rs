@@ -341,6 +341,7 @@ fn encode_for_subject(record: &mut ProducerRecord, part: RecordPart, encoder: &P
     let Some(payload) = payload_mut(record, part).as_mut().filter(|_| !has_id) else {
         return Ok(());
     };
+    encoder.check_unencrypted().map_err(|error| error.to_string())?;
     // Many topics with a JSON Schema hold plain JSON, whose consumers cannot read a schema ID.
     let encoded = if encoder.schema_type() == SchemaType::Json {
         Err(format!("use {} latest to add its ID", schema_option(part)))
