@@ -58,8 +58,8 @@ pub fn format_value(key: &str, number: i64) -> String {
 
 /// Parses a duration into the past, so `1h`, `-1h` and `1h ago` are equal.
 pub fn parse_duration_ms(text: &str) -> Result<i64, String> {
-    // The library would read a time of day, such as 08:00:00, as a duration.
-    let span = text.parse::<Span>().ok().filter(|_| !text.contains([':', '+']));
+    // The library would read a time of day, such as 08:00:00, as a duration, and 1,000ms as one millisecond.
+    let span = text.parse::<Span>().ok().filter(|_| !text.contains([':', '+', ',']));
     let duration = span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()).ok());
     let ms = duration.and_then(|duration| i64::try_from(duration.as_millis().abs()).ok());
     ms.ok_or_else(|| "expected a duration such as 15m, 1h30m or 2d".to_owned())

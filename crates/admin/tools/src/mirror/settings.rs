@@ -13,7 +13,7 @@ pub(super) fn parse(args: &CreateArgs, now_ms: i64) -> (Definition, Vec<Finding>
     let source = args.settings.source.clone().map_or(file, SourceLocation::Address);
     let start_time = args.from.as_deref().map(|text| {
         parse_time(text, now_ms).ok_or_else(|| {
-            failure!("--from must be a past time such as 2026-01-31T12:00:00Z, or an age such as 2h, not '{text}'.")
+            failure!("--from must be a past time such as 2026-01-31T12:00:00Z, an age such as 2h, or epoch milliseconds with 13 digits, not '{text}'.")
         })
     });
     let mut problems = Vec::new();
