@@ -33,6 +33,8 @@ pub(crate) struct ProducerState {
     last: BatchMetadata,
     /// The batches before `last`, oldest first. Unused entries are [`NO_BATCH`], and precede the others.
     older: Option<Box<[BatchMetadata; BATCHES_RETAINED - 1]>>,
+    /// Whether the log may have batches of this producer epoch that precede the listed ones.
+    pub(crate) has_unlisted_batches: bool,
 }
 
 impl ProducerState {
@@ -45,6 +47,7 @@ impl ProducerState {
             txn_first_offset: Offset::UNKNOWN,
             last: NO_BATCH,
             older: None,
+            has_unlisted_batches: false,
         }
     }
 
@@ -54,6 +57,7 @@ impl ProducerState {
             coordinator_epoch: entry.coordinator_epoch,
             last_timestamp: entry.timestamp,
             txn_first_offset: entry.current_txn_first_offset.max(Offset::UNKNOWN),
+            has_unlisted_batches: true,
             ..Self::empty()
         };
         if entry.last_offset.0 >= 0 {
@@ -159,6 +163,7 @@ impl ProducerState {
         for batch in next.batches() {
             self.push_batch(batch);
         }
+        self.has_unlisted_batches |= next.has_unlisted_batches;
         self.coordinator_epoch = next.coordinator_epoch;
         self.txn_first_offset = next.txn_first_offset;
         self.last_timestamp = next.last_timestamp;
@@ -181,7 +186,7 @@ impl ProducerState {
 
     /// Keeps only the last batch, like a snapshot.
     pub(crate) fn drop_older_batches(&mut self) {
-        self.older = None;
+        self.has_unlisted_batches |= self.older.take().is_some();
     }
 
     pub(crate) fn has_older_batches(&self) -> bool {
@@ -192,6 +197,7 @@ impl ProducerState {
         if self.producer_epoch != epoch {
             *self = Self {
                 producer_epoch: epoch,
+                has_unlisted_batches: false,
                 ..self.without_batches()
             };
         }
@@ -200,6 +206,7 @@ impl ProducerState {
     fn push_batch(&mut self, batch: BatchMetadata) {
         if self.has_batches() {
             let older = self.older.get_or_insert_with(|| Box::new([NO_BATCH; _]));
+            self.has_unlisted_batches |= older[0] != NO_BATCH;
             older[0] = self.last;
             older.rotate_left(1);
         }

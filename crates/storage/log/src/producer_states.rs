@@ -172,10 +172,12 @@ impl ProducerStates {
         }
     }
 
-    /// Returns the offset of the producer's oldest listed batch, if a client's batch precedes that one in the same epoch. An
-    /// append then reads the log before this offset.
+    /// Returns the offset of the producer's oldest listed batch, if a client's batch precedes that one in the same epoch and
+    /// the log may have earlier ones. An append then reads the log before this offset.
     pub fn retry_search_end(&self, batch: &BatchHeader) -> Option<Offset> {
-        let state = self.get(batch.producer_id())?;
+        let state = self
+            .get(batch.producer_id())
+            .filter(|state| state.has_unlisted_batches)?;
         let oldest = state.batches().next()?;
         let is_earlier =
             state.producer_epoch == batch.producer_epoch() && is_before(batch.last_sequence(), oldest.base_sequence());

@@ -233,6 +233,32 @@ fn a_retry_is_recognized_after_any_amount_of_other_records() {
     }
 }
 
+/// A new producer's first batch can be rejected while its next ones are stored. It then retries the first one until that expires.
+#[test]
+fn a_batch_before_a_producers_first_stored_one_is_rejected_without_a_read() {
+    let mut fixture = Fixture::small();
+    for sequence in [2, 4, 6, 8] {
+        fixture.append(&mut batch(1, 0, sequence, NOW, false)).unwrap();
+    }
+    fixture.disk.inject(Fault::always(DiskOp::Read, FaultKind::Io));
+    let rejected = fixture.append(&mut batch(1, 0, 0, NOW, false));
+    assert!(matches!(rejected, Err(LogError::OutOfOrderSequence(_))), "{rejected:?}");
+}
+
+#[test]
+fn a_retry_is_recognized_after_a_follower_has_appended_many_batches_together() {
+    let batches = (0..8).flat_map(|number| {
+        let mut batch = batch(1, 0, 2 * number, NOW, false);
+        batch[..8].copy_from_slice(&i64::from(2 * number).to_be_bytes());
+        batch[12..16].fill(0);
+        batch
+    });
+    let mut fixture = Fixture::new(LogConfig::default());
+    let fetched = Vec::from_iter(batches);
+    fixture.log.append_as_follower(&fetched, LeaderEpoch(0)).unwrap();
+    assert!(fixture.append(&mut batch(1, 0, 0, NOW, false)).unwrap().is_duplicate);
+}
+
 /// The leader rewrites the batches if the topic has another codec.
 #[test]
 fn only_equal_records_are_a_retry_with_log_append_time() {
