@@ -193,10 +193,17 @@ fn a_repeated_crash_neither_restarts_nor_ends_the_wait() {
 }
 
 #[test]
-fn a_gap_that_release_0_4_reports_counts_like_that_of_a_kafka_broker() {
-    let encoded = [&300_i64.to_be_bytes()[..], &120_i64.to_be_bytes(), &[0, 0, 0]].concat();
-    let decoded = LogSummary::decode(&mut klamm_protocol::Decoder::new(&encoded));
-    assert_eq!(decoded, Some(log_with(300, &[]).with_gaps_unknown(true)));
+fn a_log_summary_has_the_layout_that_release_0_5_reads() {
+    for may_have_gap in [false, true] {
+        let summary = log_with(300, &[]).with_gaps_unknown(may_have_gap);
+        let end = 300_i64.to_be_bytes();
+        let expected = [&end[..], &end, &[0, may_have_gap.into(), 0]].concat();
+        let mut encoder = klamm_protocol::Encoder::new();
+        summary.encode(&mut encoder);
+        assert_eq!(encoder.into_vec(), expected);
+        let decoded = LogSummary::decode(&mut klamm_protocol::Decoder::new(&expected));
+        assert_eq!(decoded, Some(summary));
+    }
 }
 
 #[test]
