@@ -68,6 +68,11 @@ impl EarlyFailover {
         self.0.as_ref().is_some_and(is_given)
     }
 
+    /// Returns whether the broker has recently taken a write without `acks=all`.
+    pub(crate) fn is_withdrawn(&self) -> bool {
+        self.0.is_some() && !self.is_allowed()
+    }
+
     /// Records a write without `acks=all`. Call it before the append.
     pub fn record_write(&self, describe: impl FnOnce() -> String) {
         let Some(shared) = &self.0 else { return };

@@ -72,10 +72,13 @@ impl Lifecycle {
 
     /// Returns the time until the next regular heartbeat.
     pub(super) fn take_heartbeat_delay(&mut self) -> Duration {
+        let interval = self.config.heartbeat_interval;
         if std::mem::take(&mut self.is_handover_pending) {
-            self.config.heartbeat_interval.min(HANDOVER_RETRY_BACKOFF)
+            interval.min(HANDOVER_RETRY_BACKOFF)
+        } else if self.config.session.early_failover().is_withdrawn() {
+            interval.min(INTERVAL_WITHOUT_CONSENT_MAX)
         } else {
-            self.config.heartbeat_interval
+            interval
         }
     }
 
@@ -138,4 +141,7 @@ fn read_i64(fields: &UnknownTaggedFields, wanted: u32) -> Option<i64> {
 
 /// Three times the default `metadata.max.idle.interval.ms`.
 const METADATA_GAP_MAX: Duration = Duration::from_millis(1500);
+/// A session ends a fixed time after the last heartbeat. Frequent heartbeats therefore let a broker with writes that a failover
+/// would lose survive nearly the longest pause that a Kafka broker can survive.
+const INTERVAL_WITHOUT_CONSENT_MAX: Duration = Duration::from_millis(250);
 const HANDOVER_RETRY_BACKOFF: Duration = Duration::from_millis(100);

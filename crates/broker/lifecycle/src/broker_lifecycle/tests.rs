@@ -22,6 +22,7 @@ use self::scripted_controller::{EPOCH, PORT};
 use super::*;
 use crate::broker_session::BrokerSession;
 use crate::controller_channel::ControllerChannelConfig;
+use crate::early_failover::EarlyFailover;
 
 pub(crate) use scripted_controller::{Shared, quorum_with_leader, serve};
 
@@ -40,6 +41,10 @@ impl Fixture {
     /// Starts a broker on host "b" and a controller on host "c". The controller responds with each error code in `codes`
     /// before it accepts the registration.
     fn start(simulation: &Simulation, codes: &[ErrorCode]) -> (Self, Vec<SimHost>) {
+        Self::start_with(simulation, codes, config())
+    }
+
+    fn start_with(simulation: &Simulation, codes: &[ErrorCode], config: BrokerLifecycleConfig) -> (Self, Vec<SimHost>) {
         let controller = simulation.host("c");
         let broker = simulation.host("b");
         let script: Shared = Arc::default();
@@ -60,7 +65,6 @@ impl Fixture {
         let cordoned = move || configured.lock().cordoned.clone();
         let recorder = script.clone();
         let resign_leadership = move || recorder.lock().resignations += 1;
-        let config = config();
         let session = config.session.clone();
         let lifecycle = BrokerLifecycle::start(
             &io,
@@ -193,6 +197,25 @@ fn heartbeats_are_sent_at_the_configured_interval() {
         time::sleep(Duration::from_secs(21)).await;
         let after = fixture.script.lock().heartbeats.len();
         assert!((9..=11).contains(&(after - before)), "{}", after - before);
+    });
+}
+
+#[test]
+fn writes_without_acks_all_shorten_the_heartbeat_interval() {
+    sim::run(2, |simulation| async move {
+        let mut config = config();
+        let early_failover = EarlyFailover::new(config.session.timeout(), &quorum_with_leader());
+        config.session = config.session.with_early_failover(early_failover.clone());
+        let (fixture, _hosts) = Fixture::start_with(&simulation, &[], config);
+        fixture.apply(EPOCH).await;
+        assert!(fixture.lifecycle.unfence().await);
+        for expected in [4..=6, 35..=42] {
+            let before = fixture.script.lock().heartbeats.len();
+            time::sleep(Duration::from_secs(10)).await;
+            let count = fixture.script.lock().heartbeats.len() - before;
+            assert!(expected.contains(&count), "{count}");
+            early_failover.record_write(String::new);
+        }
     });
 }
 
