@@ -85,7 +85,7 @@ fn parse_date_time(text: &str, zone: &TimeZone) -> Result<Option<Timestamp>, Str
 }
 
 /// Parses a size with a unit. `10G` is rejected, because it could be `10GB` or `10GiB`.
-fn parse_bytes(text: &str) -> Option<i64> {
+pub fn parse_bytes(text: &str) -> Option<i64> {
     let size = ParseOptions::default().reject_short_units().parse(text).ok()?;
     // The library would read 1.5 as one byte.
     i64::try_from(size.0)

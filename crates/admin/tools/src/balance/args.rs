@@ -7,7 +7,7 @@ use clap::{Args, Subcommand, ValueHint, value_parser};
 use klamm_balancer::Settings;
 use klamm_planner::Goal;
 
-use crate::value_parsers::{one_of, seconds};
+use crate::value_parsers::{byte_rate, one_of, percent, seconds};
 
 #[derive(Args)]
 pub(crate) struct BalanceArgs {
@@ -71,7 +71,7 @@ pub(crate) struct GoalArgs {
     #[arg(long, value_name = "ID", value_parser = value_parser!(i32).range(0..))]
     broker: Option<i32>,
     /// The tolerated difference between two brokers, relative to the mean [default: 10]
-    #[arg(long, value_name = "PERCENT", value_parser = value_parser!(u8).range(1..=100))]
+    #[arg(long, value_name = "PERCENT", value_parser = percent(1..=100))]
     tolerance: Option<u8>,
     /// Topics that are not balanced; a trailing * matches any suffix
     #[arg(long, value_name = "TOPIC,...", value_delimiter = ',')]
@@ -84,8 +84,8 @@ pub(crate) struct GoalArgs {
 
 #[derive(Args, Clone, Copy, Default)]
 pub(crate) struct LimitArgs {
-    /// The maximum rate at which a broker copies existing data [default: 104857600]
-    #[arg(long, value_name = "BYTES_PER_SECOND", value_parser = value_parser!(u64).range(1000..=1 << 50))]
+    /// The maximum rate at which a broker copies existing data [default: 100MiB]
+    #[arg(long, value_name = "BYTES_PER_SECOND", value_parser = byte_rate(1000..=1 << 50))]
     throttle: Option<u64>,
     #[command(flatten)]
     disk: DiskArgs,
@@ -97,7 +97,7 @@ pub(crate) struct LimitArgs {
 #[derive(Args, Clone, Copy, Default)]
 pub(super) struct DiskArgs {
     /// The disk usage that no move may exceed [default: 85]
-    #[arg(long, value_name = "PERCENT", value_parser = value_parser!(u8).range(10..=100))]
+    #[arg(long, value_name = "PERCENT", value_parser = percent(10..=100))]
     disk_limit: Option<u8>,
 }
 
@@ -114,7 +114,7 @@ pub(crate) struct ExecutionArgs {
 #[derive(Args, Clone, Copy, Default)]
 pub(crate) struct WaitArgs {
     /// Stop waiting after this time; moves in progress continue [default: no limit]
-    #[arg(long, value_name = "SECONDS", value_parser = seconds())]
+    #[arg(long, value_name = "DURATION", value_parser = seconds)]
     pub(super) timeout: Option<Duration>,
 }
 

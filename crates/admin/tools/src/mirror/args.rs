@@ -6,14 +6,14 @@ use clap::{ArgGroup, Args, Subcommand, ValueHint, value_parser};
 use klamm_mirror_runtime::operations::{ComparisonScope, Selection};
 
 use super::settings::join_patterns;
-use crate::value_parsers::{one_of, seconds};
+use crate::value_parsers::{byte_rate, one_of, seconds};
 
 #[derive(Args)]
 pub(crate) struct MirrorArgs {
     #[command(subcommand)]
     pub(super) action: Action,
-    /// The limit on each wait [default: 60; 1 for --dry-run; none for --wait and verify]
-    #[arg(long, global = true, display_order = 100, value_name = "SECONDS", value_parser = seconds())]
+    /// The limit on each wait [default: 60s; 1s for --dry-run; none for --wait and verify]
+    #[arg(long, global = true, display_order = 100, value_name = "DURATION", value_parser = seconds)]
     pub(super) timeout: Option<Duration>,
     /// Print the result as JSON
     #[arg(long, global = true, display_order = 101)]
@@ -65,7 +65,7 @@ pub(super) struct CreateArgs {
     #[command(flatten)]
     pub(super) settings: SettingArgs,
     /// The maximum rate at which the brokers read the source
-    #[arg(long, value_name = "BYTES_PER_SECOND", value_parser = value_parser!(u64).range(1..=THROTTLE_MAX))]
+    #[arg(long, value_name = "BYTES_PER_SECOND", value_parser = byte_rate(1..=THROTTLE_MAX))]
     pub(super) throttle: Option<u64>,
     /// Copy only the records since this time, such as 2026-01-31T12:00:00Z, or of this age, such as 2h
     #[arg(long, value_name = "TIME")]
@@ -80,7 +80,7 @@ pub(super) struct UpdateArgs {
     #[command(flatten)]
     pub(super) settings: SettingArgs,
     /// The maximum rate at which the brokers read the source; 0 removes the limit
-    #[arg(long, value_name = "BYTES_PER_SECOND", value_parser = value_parser!(u64).range(0..=THROTTLE_MAX))]
+    #[arg(long, value_name = "BYTES_PER_SECOND", value_parser = byte_rate(0..=THROTTLE_MAX))]
     pub(super) throttle: Option<u64>,
     /// Stop syncing ACLs
     #[arg(long, conflicts_with = "acls")]

@@ -33,7 +33,7 @@ pub(crate) struct StatusArgs {
     #[arg(long)]
     wait_healthy: bool,
     /// How long --wait-healthy waits
-    #[arg(long, value_name = "SECONDS", default_value = "600", value_parser = value_parsers::seconds(), requires = "wait_healthy")]
+    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = value_parsers::seconds, requires = "wait_healthy")]
     timeout: Duration,
     /// Exit with 0 only if every partition and the quorum stay writable without this node
     #[arg(long, value_name = "NODE_ID")]
