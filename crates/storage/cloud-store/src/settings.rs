@@ -100,7 +100,7 @@ impl CloudSettings {
         // The library reports credentials that cannot be read or parsed.
         let json = inline.or_else(|| io.disk.read_small(path.as_deref()?.as_ref(), FILE_BYTES_MAX).ok());
         let config: Value = json
-            .and_then(|json| serde_json::from_slice(&json).ok())
+            .and_then(|json| serde_json::from_str(&klamm_config::decode_text(&json)).ok())
             .unwrap_or_default();
         let without_account = self.apply(io, GoogleCloudStorageBuilder::new(), |builder, key, value| match key {
             ServiceAccount | ServiceAccountKey => builder,
@@ -121,6 +121,9 @@ impl CloudSettings {
                 }
                 let http = connector.connect(&options).map_err(|error| error.to_string())?;
                 Ok(without_account.with_credentials(Arc::new(ExternalAccount::new(io, http, config)?)))
+            }
+            _ if config.get("private_key").is_some() => {
+                Ok(without_account.with_service_account_key(config.to_string()))
             }
             _ => Ok(builder),
         }

@@ -43,8 +43,10 @@ fn objects_are_written_read_listed_and_deleted_with_a_signed_token() {
     ];
     let responses = exchanges.map(|(_, status, body)| response(status, body.len(), body));
     let (endpoint, server) = serve(responses.into());
-    let account =
+    let key =
         format!(r#"{{"client_email": "test@example.com", "private_key_id": "k", "private_key": {PRIVATE_KEY:?}}}"#);
+    // Some editors save a byte-order mark and CRLF.
+    let account = format!("\u{feff}{key}\r\n");
     let store = open(
         Provider::Gcs,
         &[("base_url", &endpoint), ("service_account_key", &account)],
