@@ -18,7 +18,7 @@ use klamm_metadata::{MetadataDelta, MetadataImage};
 use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::BrokerRegistrationChangeRecord;
 use klamm_protocol::messages::register_broker_record::RegisterBrokerRecord;
-use klamm_replica::{Isolation, PartitionError, ReadFrom, ReadRequest, Submission};
+use klamm_replica::{Isolation, PartitionError, ReadFrom, ReadRequest, StoredAhead, Submission};
 use klamm_types::{ErrorCode, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, Sequence, Uuid};
 
 #[test]
@@ -95,6 +95,23 @@ fn a_lagging_replica_leaves_the_isr_and_rejoins() {
             matches!(changes, [Reading::Counter(1), Reading::Counter(1..)]),
             "{changes:?}"
         );
+    });
+}
+
+/// The brokers of the fixture register like Kafka brokers.
+#[test]
+fn a_kafka_replica_joins_the_isr_only_after_the_batches_stored_ahead_are_answered() {
+    sim::run(3, |simulation| async move {
+        let mut cluster = Cluster::new(&simulation, 2, "").await;
+        let mark = StoredAhead::new(cluster.partition(1));
+        cluster.elect(1, &[1]).await;
+        cluster.append_and_commit(1, &["a"]).await;
+        cluster.wait_for_log_end(2, 1).await;
+        let early = time::timeout(Duration::from_secs(3), cluster.commit_isr_change(1)).await;
+        assert!(early.is_err());
+        drop(mark);
+        let joined = time::timeout(Duration::from_secs(1), cluster.commit_isr_change(1)).await;
+        assert_eq!(joined.ok(), Some(vec![1, 2]));
     });
 }
 

@@ -7,7 +7,7 @@ use arc_swap::{ArcSwap, Guard};
 use klamm_client::{ClientSecurity, Connection, ConnectionConfig, PeerCheck};
 use klamm_config::keys;
 use klamm_io::watch;
-use klamm_metadata::{ClusterImage, MetadataDelta};
+use klamm_metadata::{ClusterImage, MetadataDelta, recognizes_every_retry};
 use klamm_types::{BrokerEpoch, NodeId, Uuid};
 
 use crate::context::BrokerContext;
@@ -61,6 +61,12 @@ impl ClusterView {
         self.cluster.store(Arc::new(cluster.clone()));
         self.updates.send_replace(self.cluster.load_full());
         before.iter().any(|(id, epoch)| active.get(id) != Some(epoch))
+    }
+
+    pub(crate) fn recognizes_every_retry(&self, broker: NodeId) -> bool {
+        let cluster = self.cluster.load();
+        let registration = cluster.broker(broker);
+        registration.is_some_and(|registration| recognizes_every_retry(registration.incarnation_id))
     }
 
     /// Returns the address of another broker's inter-broker listener.

@@ -11,6 +11,7 @@ use super::{
     FetchClock, FetchEffect, IdleFetch, LogEnds, Partition, PartitionError, ReadFrom, ReadRequest, ReplicaFetch,
     ReplicaState, read,
 };
+use crate::metadata::cluster::ClusterView;
 use crate::partition::waiting::{Event, Events};
 
 /// Brokers that are neither fenced nor shutting down, with their epochs.
@@ -25,6 +26,7 @@ pub(crate) struct SyncRules<'a> {
     pub(crate) active: &'a ActiveBrokers,
     /// The broker incarnations that may join only the ISRs that need them.
     pub(crate) excluded: &'a BTreeMap<NodeId, BrokerEpoch>,
+    pub(crate) cluster: &'a ClusterView,
 }
 
 impl SyncRules<'_> {
@@ -162,6 +164,11 @@ impl Partition {
         let mut kept_out = rules.spare_followers(state);
         let leader = state.role.leader_mut().ok()?;
         kept_out.retain(|replica| !leader.is_in_isr(*replica));
+        if !self.stored_ahead.is_zero() {
+            let followers = leader.followers().iter().map(|progress| progress.replica);
+            let outside = followers.filter(|replica| !leader.is_in_isr(*replica));
+            kept_out.extend(outside.filter(|replica| !rules.cluster.recognizes_every_retry(*replica)));
+        }
         // Like a fenced follower, such a follower neither joins the ISR nor delays the high watermark.
         let active = |node: NodeId| rules.active.get(&node).copied().filter(|_| !kept_out.contains(&node));
         let pending = leader.isr_change(ends, rules.now, rules.lag_max, active)?;

@@ -28,6 +28,7 @@ mod role;
 mod round_trips;
 mod state;
 mod stats;
+mod stored_ahead;
 mod tiered;
 pub(crate) mod waiting;
 mod work_queues;
@@ -70,6 +71,8 @@ use role::Role;
 use state::{ReplicaState, StateGuard, StateLock};
 pub(crate) use stats::{LogStats, PartitionStats};
 pub use stats::{Traffic, TrafficCounters};
+pub use stored_ahead::StoredAhead;
+use stored_ahead::StoredAheadCount;
 pub(crate) use tiered::id_of;
 pub use tiered::{ReplicaView, TieredReplica};
 use work_queues::Tracking;
@@ -88,6 +91,7 @@ pub struct Partition {
     log_returned: Condvar,
     /// Whether the configuration has schema validation. Produce reads this copy without the lock.
     validates_schemas: AtomicBool,
+    stored_ahead: StoredAheadCount,
     waiting: LazyWaitQueue,
     traffic: TrafficCounters,
     flush_queue: Arc<FlushQueue>,
@@ -151,6 +155,7 @@ impl Partition {
             state: StateLock::new(state),
             log_returned: Condvar::new(),
             validates_schemas: AtomicBool::new(config.schema_validation.is_some()),
+            stored_ahead: StoredAheadCount::default(),
             waiting: LazyWaitQueue::default(),
             traffic: TrafficCounters::default(),
         }

@@ -110,6 +110,7 @@ impl IsrTracker {
             lag_max,
             active: &active,
             excluded: &excluded,
+            cluster: &self.cluster,
         };
         let record = |(partition, fetch, request): (&Partition, ReplicaFetch, &ReadRequest)| {
             let (change, idle) = partition.record_fetch(fetch, request, &rules, clock)?;
@@ -234,6 +235,7 @@ impl IsrTracker {
             lag_max: self.lag_max(),
             active: &self.cluster.active_brokers(),
             excluded: &self.excluded.load(),
+            cluster: &self.cluster,
         });
         let has_change = change.is_some();
         self.request_change(change);

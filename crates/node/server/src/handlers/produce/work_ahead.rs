@@ -5,7 +5,9 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::sync::Arc;
 
+use klamm_replica::{Partition, StoredAhead};
 use klamm_types::{PartitionId, Uuid};
 
 use super::state::PendingProduce;
@@ -45,6 +47,8 @@ pub(crate) struct UnansweredBatches {
 struct PartitionBatches {
     count: usize,
     are_idempotent: bool,
+    /// Present if one of the batches was stored while an earlier request was unanswered.
+    stored_ahead: Option<StoredAhead>,
 }
 
 impl WaitReason {
@@ -83,12 +87,12 @@ impl UnansweredBatches {
         }
         // Several requests are unanswered only if the partitions of all of them have passed this check.
         let unchecked = self.partitions.keys().copied().take_while(|_| self.requests_count == 1);
-        let partitions = unchecked.chain(batches(next).map(|(partition, _)| partition));
+        let partitions = unchecked.chain(batches(next).map(|(partition, _)| key(partition)));
         choose(Conditions {
             has_rejection: self.has_rejection || has_rejection(next),
             replicas_recognize_retries: next.broker.resources.replicas_recognize_retries(partitions),
             repeats_without_idempotence: batches(next).any(|(partition, is_idempotent)| {
-                let earlier = self.partitions.get(&partition);
+                let earlier = self.partitions.get(&key(partition));
                 earlier.is_some_and(|earlier| !(earlier.are_idempotent && is_idempotent))
             }),
             is_within_limits: self.requests_count < REQUESTS_MAX
@@ -104,8 +108,13 @@ impl UnansweredBatches {
             let new = PartitionBatches {
                 count: 0,
                 are_idempotent,
+                stored_ahead: None,
             };
-            self.partitions.entry(partition).or_insert(new).count += 1;
+            let batches = self.partitions.entry(key(partition)).or_insert(new);
+            batches.count += 1;
+            if self.requests_count > 1 && batches.stored_ahead.is_none() {
+                batches.stored_ahead = Some(StoredAhead::new(partition.clone()));
+            }
         }
     }
 
@@ -113,7 +122,7 @@ impl UnansweredBatches {
         self.requests_count -= 1;
         self.batches_count -= answered.appends.len();
         for (partition, _) in batches(answered) {
-            if let Entry::Occupied(mut entry) = self.partitions.entry(partition) {
+            if let Entry::Occupied(mut entry) = self.partitions.entry(key(partition)) {
                 entry.get_mut().count -= 1;
                 if entry.get().count == 0 {
                     entry.remove();
@@ -130,11 +139,13 @@ impl PendingProduce {
 }
 
 /// Returns the partition of each batch that has one, and whether the batch is idempotent.
-fn batches(request: &PendingProduce) -> impl Iterator<Item = ((Uuid, PartitionId), bool)> {
-    request.appends.iter().filter_map(|append| {
-        let partition = append.partition.as_ref()?;
-        Some(((partition.topic_id(), partition.name().partition), append.is_idempotent))
-    })
+fn batches(request: &PendingProduce) -> impl Iterator<Item = (&Arc<Partition>, bool)> {
+    let appends = request.appends.iter();
+    appends.filter_map(|append| Some((append.partition.as_ref()?, append.is_idempotent)))
+}
+
+fn key(partition: &Partition) -> (Uuid, PartitionId) {
+    (partition.topic_id(), partition.name().partition)
 }
 
 fn has_rejection(request: &PendingProduce) -> bool {
