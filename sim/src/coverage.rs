@@ -92,6 +92,7 @@ coverage! {
     RecordRescued "committed records that survived a power cut on only some replicas";
     Paused "process pauses";
     LeaderMovedDuringPause "leaders moved while a node was paused";
+    PipelinedBeforeLeaderChange "connections with several failed batches for which the old leader could not work ahead";
     LookupsDelayed "periods of slow name lookups";
     ConnectionsForgotten "nodes whose connections a firewall dropped";
     NodesPartitioned "network partitions between nodes";

@@ -103,6 +103,9 @@ pub enum Observation {
         before: ValueId,
         after: ValueId,
     },
+    /// These values start the batches that one connection had sent without waiting, and that failed when their leader was replaced.
+    /// The broker was not allowed to work ahead for them.
+    Deposed { values: Vec<ValueId> },
     /// These values were rejected.
     Rejected { values: Vec<ValueId> },
     /// The records returned for a fetch at `from`, excluding any below that offset.
@@ -432,6 +435,15 @@ impl History {
         let known = state.known_to_leaders.get(&partition);
         let has_stopped = state.stops.iter().any(|end| end.node == node && end.at > since);
         known.is_some_and(|(epoch, at)| *epoch == newest.leader_epoch && *at < since) && !has_stopped
+    }
+
+    /// Returns whether the partition has been given to `node` after `since`.
+    pub fn is_elected_since(&self, partition: PartitionKey, node: NodeId, since: Tick) -> bool {
+        let state = self.lock();
+        let all = state.registered.get(&partition).map_or(&[][..], Vec::as_slice);
+        all.array_windows().any(|[before, after]| {
+            after.at > since && after.leader == node && before.leader_epoch != after.leader_epoch
+        })
     }
 
     /// Returns whether the leader's log may have offset gaps, either from compaction or because a replica with a hole in

@@ -9,8 +9,9 @@ use klamm_io::time;
 use klamm_protocol::messages::{AlterPartitionReassignmentsRequest, ElectLeadersRequest};
 use klamm_types::NodeId;
 
+use crate::actors::pipelining_producer;
 use crate::coverage::Coverage;
-use crate::link::{NEWEST, Route};
+use crate::link::{Link, NEWEST, Route};
 use crate::scenario::Scenario;
 use crate::topics::STABLE;
 
@@ -18,6 +19,7 @@ use crate::topics::STABLE;
 pub(crate) async fn inject(scenario: &mut Scenario, node: usize, duration: Duration) {
     let paused = scenario.cluster.nodes[node].id();
     let reorderings = draw_reorderings(scenario, paused);
+    let writes = write_pipelined(scenario, paused);
     let world = scenario.world.clone();
     let mut link = scenario.checker.clone();
     let delay = Duration::from_millis(scenario.random.between(150, duration.as_millis() as u64 / 2));
@@ -39,7 +41,33 @@ pub(crate) async fn inject(scenario: &mut Scenario, node: usize, duration: Durat
         Some(())
     };
     // A fault may fail any of these requests, so the result is ignored.
-    let _ = tokio::join!(scenario.pause(node, duration), time::timeout(duration, move_leaders));
+    let _ = tokio::join!(
+        scenario.pause(node, duration),
+        time::timeout(duration, move_leaders),
+        time::timeout(duration, writes)
+    );
+}
+
+/// Returns a future that sends pipelined batches to each partition of the stable topics. They wait for the `paused` follower.
+fn write_pipelined(scenario: &Scenario, paused: NodeId) -> impl Future<Output = ()> + use<> {
+    let world = scenario.world.clone();
+    let io = scenario.checker.io().clone();
+    let random = scenario.random.fork(&format!("pipelining {}", world.history.call()));
+    async move {
+        let topics = world.topics.live_topics();
+        let stable = topics.iter().filter(|topic| topic.is_stable);
+        let partitions = stable.flat_map(|topic| (0..topic.partitions).map(move |partition| (topic, partition)));
+        let sends = partitions.filter_map(|(topic, partition)| {
+            let leader = world.history.registered(world.history.open(topic, partition))?.leader;
+            let link = Link::new(
+                &world.swarm,
+                io.clone(),
+                &format!("pipelining-{}", world.history.call()),
+            );
+            (leader != paused).then(|| pipelining_producer::send(&world, link, &random, (topic, partition), leader))
+        });
+        join_all(sends).await;
+    }
 }
 
 /// Returns reassignments that keep the replicas of about half of the partitions, and prefer a follower that is not paused.

@@ -15,7 +15,7 @@ use klamm_log::OffsetCheckpoint;
 use klamm_log::meta_properties::MetaProperties;
 use klamm_metadata::BOOT_ID_PATH;
 use klamm_quorum::{FormatOptions, METADATA_LOG_DIR, PublishedImage};
-use klamm_types::{NodeId, PartitionId, TopicPartition};
+use klamm_types::{NodeId, PartitionId, TopicPartition, Uuid};
 use tokio::sync::oneshot;
 
 use crate::cluster::Identity;
@@ -275,7 +275,10 @@ impl Server {
         }
         let io = self.host.io();
         let options = match self.config() {
-            Ok(config) => NodeOptions { config },
+            Ok(config) => NodeOptions {
+                config,
+                incarnation_id: self.draw_foreign_incarnation_id(),
+            },
             Err(e) => return StartOutcome::Failed(format!("{e:#}")),
         };
         let (sender, receiver) = oneshot::channel();
@@ -313,6 +316,11 @@ impl Server {
             .trace(|| format!("{} starts: {started:?}", self.member.host));
         self.inspect_process();
         started
+    }
+
+    /// Returns an incarnation ID that does not promise to recognize every retry, if this is the swarm's foreign broker.
+    fn draw_foreign_incarnation_id(&self) -> Option<Uuid> {
+        (self.world.swarm.foreign_broker == Some(self.id())).then(|| self.world.random.uuid())
     }
 
     /// Creates the file with the boot ID unless it exists. After a disk fault, the node starts without one.

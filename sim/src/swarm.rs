@@ -19,6 +19,8 @@ use crate::power_cut::RECOVERY_TIMEOUT;
 #[derive(Clone, Debug)]
 pub struct Swarm {
     pub members: Vec<Member>,
+    /// A broker that registers with an incarnation ID like Apache Kafka's, so that no connection may work ahead for its partitions.
+    pub foreign_broker: Option<NodeId>,
     /// The simulated duration of the safety phase.
     pub duration: Duration,
     /// The properties common to all nodes.
@@ -152,6 +154,9 @@ impl Swarm {
         operations.adapt(&mut swarm);
         // A leader move reorders the replicas, which would override another reassignment.
         swarm.faults.leader_move = swarm.brokers().count() > 2 && !operations.reassignments && !operations.balancer;
+        if swarm.faults.leader_move && random.fork("foreign broker").one_in(4) {
+            swarm.foreign_broker = swarm.brokers().map(|broker| broker.id).max();
+        }
         if operations.tiering {
             crate::tiering::adapt(&mut swarm, &random.fork("tiering"));
         }
@@ -190,6 +195,7 @@ impl Swarm {
             tellers: random.fork("tellers").below(4) * u64::from(is_lossless),
             shares: if is_lossless { shares } else { shares.without_groups() },
             members,
+            foreign_broker: None,
             duration: Duration::from_secs(random.between(8, 30)),
             properties: properties.chain(intervals.properties).collect(),
             has_metadata_dir,

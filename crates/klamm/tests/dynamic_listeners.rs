@@ -354,7 +354,7 @@ fn a_broker_finds_a_controller_whose_first_address_drops_packets() {
         let text = "process.roles=broker\nnode.id=2\ncontroller.listener.names=CONTROLLER\nlog.dirs=/data\n\
                     listeners=PLAINTEXT://second:9092\ncontroller.quorum.voters=1@controllers:9093\n";
         let config = parse_config(text);
-        let started = Node::start(second.io(), NodeOptions { config }).await;
+        let started = Node::start(second.io(), NodeOptions::new(config)).await;
         assert_eq!(started.map(drop).map_err(|error| error.to_string()), Ok(()));
     });
 }

@@ -26,7 +26,7 @@ fn options(extra: &str) -> NodeOptions {
          log.segment.bytes=1048576\n{extra}"
     );
     let config = parse_config(&text);
-    NodeOptions { config }
+    NodeOptions::new(config)
 }
 
 /// Starts the node, or returns the reason why it failed.

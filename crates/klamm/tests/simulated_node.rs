@@ -15,7 +15,7 @@ pub(crate) fn parse_config(text: &str) -> Arc<NodeConfig> {
 /// Starts a node in a task of its host, and returns it or the reason why it failed.
 pub(crate) async fn spawn_node(io: &Io, config: Arc<NodeConfig>) -> Result<Node, String> {
     let (sender, receiver) = oneshot::channel();
-    let starting = Node::start(io.clone(), NodeOptions { config });
+    let starting = Node::start(io.clone(), NodeOptions::new(config));
     io.tasks.spawn(TaskKind::Workload, async move {
         let _ = sender.send(starting.await);
     });

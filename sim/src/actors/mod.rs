@@ -19,6 +19,7 @@ pub mod list_offsets;
 pub mod membership;
 pub mod mover;
 pub mod offsets;
+pub mod pipelining_producer;
 pub mod plain_producer;
 pub mod produce;
 pub mod queue_producer;

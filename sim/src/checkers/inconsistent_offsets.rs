@@ -13,8 +13,8 @@ pub fn check(history: &PartitionHistory<'_>) -> Option<String> {
         };
         let between = other.since..other.until.max(fact.until);
         let may_be_lost = |fact: &Fact| fact.offset >= history.lost_from(fact.durability, between.clone());
-        // A retried batch can be appended long after its first request, and so replace a value that was requested later.
-        let may_be_reversed = other.is_acked && fact.since < other.until;
+        // A retried write or a waiting fetch can take effect long after its first request, and so after one that started later.
+        let may_be_reversed = fact.since < other.until;
         if !(may_be_lost(other) || (may_be_reversed && may_be_lost(fact))) {
             return Some(format!(
                 "value {} is at {}, where value {} was",

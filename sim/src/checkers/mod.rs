@@ -37,6 +37,7 @@ pub mod undeleted;
 pub mod unseen;
 pub mod wait_reason;
 pub mod whole_log;
+pub mod working_ahead;
 
 use self::partition_history::PartitionHistory;
 use self::quorum::QuorumHistory;
@@ -56,6 +57,7 @@ const HISTORY_CHECKERS: &[(&str, Checker)] = &[
     ("surviving records", surviving_records::check),
     ("unacknowledged write", unacknowledged::check),
     ("replaced leader", replaced_leader::check),
+    ("working ahead", working_ahead::check),
     ("skipped", skipped::check),
     ("non-monotonic send", nonmonotonic_send::check),
     ("high watermark", high_watermark::check),

@@ -106,6 +106,7 @@ impl<'a> PartitionHistory<'a> {
                     }
                 }
                 Observation::Unacknowledged { .. }
+                | Observation::Deposed { .. }
                 | Observation::Rejected { .. }
                 | Observation::OutOfRange { .. }
                 | Observation::ListedBounds { .. }

@@ -231,6 +231,35 @@ fn the_acks_1_tail_of_an_earlier_leader_may_replace_that_of_a_later_one() {
 }
 
 #[test]
+fn a_waiting_fetch_may_return_the_value_that_replaced_a_later_acks_1_write() {
+    for (acks, is_valid) in [(Acks::Leader, true), (Acks::All, false)] {
+        let script = Script::new(&topic(false, 1), &[1, 2]);
+        let call = script.history.call();
+        let acked = Observation::Acked {
+            values: vec![0],
+            base_offset: 0,
+            acks,
+        };
+        let script = script.record(acked).elect(&[2, 1]);
+        let polled = Observation::Polled {
+            from: 0,
+            records: vec![(0, 1)],
+        };
+        script
+            .history
+            .record_response(&Arc::from("consumer"), script.key, NodeId(2), call, polled);
+        assert_eq!(script.find_violations().is_empty(), is_valid, "{acks:?}");
+    }
+}
+
+#[test]
+fn a_replaced_leader_stores_at_most_one_failed_batch_of_a_connection() {
+    let deposed = || script().record(Observation::Deposed { values: vec![0, 1, 2] });
+    deposed().poll(0, &[(0, 0), (1, 3)]).check(&[]);
+    deposed().poll(0, &[(0, 0), (1, 1)]).check(&["working ahead"]);
+}
+
+#[test]
 fn offsets_and_values_map_one_to_one() {
     let two_values = || script().poll(0, &[(0, 0)]);
     two_values().poll(0, &[(0, 1)]).check(&["inconsistent offsets"]);

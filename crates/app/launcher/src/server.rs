@@ -111,7 +111,7 @@ pub(crate) fn serve_with_setup(config: Arc<NodeConfig>, on_started: impl FnOnce(
         let node_id = config.node_id();
         let starting = tokio::select! {
             biased;
-            node = Node::start(io.clone(), NodeOptions { config }) => Some(node?),
+            node = Node::start(io.clone(), NodeOptions::new(config)) => Some(node?),
             () = signals.recv() => None,
         };
         let Some(node) = starting else {

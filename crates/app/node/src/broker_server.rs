@@ -81,6 +81,7 @@ impl BrokerServer {
         updates: BrokerUpdates,
         storage: Option<SegmentStorage>,
         agent: Option<&AgentServer>,
+        incarnation_id: Option<Uuid>,
     ) -> Result<Self, StartError> {
         let static_config = &shared.config;
         let shared = &with_dynamic_configs(shared).await?;
@@ -96,7 +97,7 @@ impl BrokerServer {
         let subscribers = MetadataSubscribers::new(shared, &session, listeners.clone(), &threads);
         let remote_logs = remote_storage::connect(shared, storage, &replicas)?;
         let (coordinators, share_partitions) = start_coordinators(shared, &replicas, &subscribers, &threads);
-        let incarnation = Incarnation::new(io, &replicas, session.clone());
+        let incarnation = Incarnation::new(io, incarnation_id, &replicas, session.clone());
         let assignments = subscribers.assignments.clone();
         blocked_threads::start_watchdog(shared, &replicas);
         let fetcher_threads = background.enter(|| start_replication(shared, &replicas, incarnation.id))?;

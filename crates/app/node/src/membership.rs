@@ -27,10 +27,10 @@ pub(crate) struct Incarnation {
 }
 
 impl Incarnation {
-    pub(crate) fn new(io: &Io, replicas: &ReplicaManager, session: BrokerSession) -> Self {
+    pub(crate) fn new(io: &Io, id: Option<Uuid>, replicas: &ReplicaManager, session: BrokerSession) -> Self {
         let boot_id = io.disk.read(Path::new(BOOT_ID_PATH)).unwrap_or_default();
         Self {
-            id: incarnation_id(io.random.uuid(), &String::from_utf8_lossy(&boot_id)),
+            id: id.unwrap_or_else(|| incarnation_id(io.random.uuid(), &String::from_utf8_lossy(&boot_id))),
             previous_epoch: replicas.previous_broker_epoch(),
             session,
         }

@@ -16,7 +16,7 @@ use klamm_io::{BoxFuture, FatalError, Io, Net, SocketAddr, time};
 use klamm_metadata::BrokerRegistration;
 use klamm_quorum::{ChangeLog, MetadataCache, MetadataPublisher, PublishedImage, QuorumHandle, SnapshotConfig};
 use klamm_server::{Audit, Authorization, BoundListener, NodeSecurity};
-use klamm_types::NodeId;
+use klamm_types::{NodeId, Uuid};
 
 use crate::address_prefetch;
 use crate::agent_server::{AgentServer, AgentSettings};
@@ -34,6 +34,17 @@ use crate::start_error::StartError;
 #[derive(Clone, Debug)]
 pub struct NodeOptions {
     pub config: Arc<NodeConfig>,
+    /// Replaces the generated incarnation ID, so that the simulator can register a broker as another implementation does.
+    pub incarnation_id: Option<Uuid>,
+}
+
+impl NodeOptions {
+    pub fn new(config: Arc<NodeConfig>) -> Self {
+        Self {
+            config,
+            incarnation_id: None,
+        }
+    }
 }
 
 /// A running node.
@@ -102,8 +113,8 @@ impl Node {
         }
         let broker = match updates {
             Some(updates) => {
-                let started =
-                    BrokerServer::start(&shared, &directories, broker_sockets, updates, storage, agent.as_ref());
+                let (agent, id) = (agent.as_ref(), options.incarnation_id);
+                let started = BrokerServer::start(&shared, &directories, broker_sockets, updates, storage, agent, id);
                 Some(match started.await {
                     Err(StartError::Stopped) => return Err(startup_failure(&io).await),
                     started => started?,

@@ -111,7 +111,7 @@ impl SimulatedCluster {
                 format_disks(&host.io(), CLUSTER_ID, NodeId(id as i32), &config.log_dirs());
                 host
             });
-            starts.push(Node::start(host.io(), NodeOptions { config }));
+            starts.push(Node::start(host.io(), NodeOptions::new(config)));
         }
         for (id, node) in ids.iter().zip(join_all(starts).await) {
             self.nodes.insert(*id, node.unwrap());
