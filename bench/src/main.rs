@@ -49,7 +49,7 @@ const HEADLINE_WORKLOADS: [&str; 8] = [
     "steady",
     "open-messaging",
     "replication-cost",
-    "distant-replicas",
+    "zones",
 ];
 
 #[derive(Parser)]
@@ -132,7 +132,7 @@ fn run(arguments: &Arguments) -> Result<()> {
     let progress = Progress::new(servers.len() * workloads::count(&arguments.only));
     progress.step("prepare");
     let bench = prepare(arguments)?;
-    let uses_java_producer = ["codecs", "distant-replicas"]
+    let uses_java_producer = ["codecs", "zones"]
         .iter()
         .any(|name| workloads::is_selected(&arguments.only, name));
     if servers.contains(&Implementation::Kafka) || uses_java_producer {

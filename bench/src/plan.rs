@@ -44,7 +44,7 @@ pub(crate) const WORKLOADS: &[&str] = &[
     "steady",
     "open-messaging",
     "replication-cost",
-    "distant-replicas",
+    "zones",
     "steady-single",
     "fan-out",
     "max-rate",

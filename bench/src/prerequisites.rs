@@ -1,4 +1,4 @@
-//! Prepares the benchmark's prerequisites: the load generator, and Apache Kafka's jars from Maven Central.
+//! Prepares the benchmark's prerequisites: the load generator, Apache Kafka's jars and the Python client.
 
 use std::fs;
 use std::path::PathBuf;
@@ -11,6 +11,8 @@ use crate::{layout, program};
 
 /// The timeout for installing a prerequisite. It is long because package registries can be slow.
 const INSTALL_TIME_MAX: Duration = Duration::from_secs(600);
+
+const CONFLUENT_KAFKA: &str = "confluent-kafka==2.16.2";
 
 /// Builds the load generator and returns its path.
 pub(crate) fn kload() -> Result<PathBuf> {
@@ -49,6 +51,23 @@ pub(crate) fn apache_kafka() -> Result<()> {
     fs::write(kafka_home().join("log4j2.yaml"), LOG4J)?;
     fs::write(installed, wanted)?;
     Ok(())
+}
+
+/// Installs confluent-kafka in a virtual environment unless it is there, and returns that environment's interpreter.
+pub(crate) fn confluent_kafka() -> Result<PathBuf> {
+    let home = layout::scratch(&CONFLUENT_KAFKA.replace("==", "-"));
+    let python = home.join("bin/python");
+    let installed = home.join("installed");
+    if !installed.exists() {
+        let mut create = Command::new("python3");
+        create.args(["-m", "venv"]).arg(&home);
+        program::output(&mut create, INSTALL_TIME_MAX).context("create a virtual environment; it needs Python")?;
+        let mut install = Command::new(&python);
+        install.args(["-m", "pip", "install", "--only-binary=:all:", CONFLUENT_KAFKA]);
+        program::output(&mut install, INSTALL_TIME_MAX).context("install confluent-kafka")?;
+        fs::write(installed, "")?;
+    }
+    Ok(python)
 }
 
 /// Downloads the jar with Kafka's `LocalTieredStorage` for the installed release, and returns its directory.

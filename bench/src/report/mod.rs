@@ -95,7 +95,7 @@ fn save(runs: &[StoredRun]) -> Result<()> {
 
 /// Returns the path and the new contents of each file that shows results.
 fn render_documents(runs: &[StoredRun]) -> Result<Vec<(&'static str, String)>> {
-    let headlines = summary::format_comparison(summary::README_HEADLINES, runs);
+    let headlines = summary::format_comparison("one node", summary::README_HEADLINES, runs);
     let mut documents = vec![
         (PAGE, render_page(runs)?),
         (SUMMARY_PAGE, render_summary(runs)?),
@@ -135,7 +135,14 @@ fn render_page(runs: &[StoredRun]) -> Result<String> {
 fn render_summary(runs: &[StoredRun]) -> Result<String> {
     let blocks = [
         ("environment", markdown::format_main_environment(runs)),
-        ("node", summary::format_comparison(summary::NODE_HEADLINES, runs)),
+        (
+            "zones",
+            summary::format_comparison("three nodes", summary::ZONE_HEADLINES, runs),
+        ),
+        (
+            "node",
+            summary::format_comparison("one node", summary::NODE_HEADLINES, runs),
+        ),
         ("cluster", summary::format_cluster(runs)),
         ("kafka-ahead", summary::format_kafka_ahead(runs)),
     ];

@@ -49,6 +49,15 @@ pub(super) const README_HEADLINES: &[Headline] = headlines! {
     "start" start_ms "startup, until the first accepted record" "ms";
 };
 
+pub(super) const ZONE_HEADLINES: &[Headline] = headlines! {
+    "zones-java" rec_s "one default Java producer, one partition" "records/s";
+    "zones-synced" rec_s "the same with `flush.messages=1`" "records/s";
+    "zones-librdkafka" p99_ms "default librdkafka, 2,000 keyed records/s on 48 partitions: p99 of the acknowledgement" "ms";
+    "zones-idempotent" p99_ms "the same with idempotence and `linger.ms=10`" "ms";
+    "zones-steady" p50_ms "four franz-go producers, 2,000 records/s on 12 partitions: end-to-end p50" "ms";
+    "zones-lone" p50_ms "one record at a time: end-to-end p50" "ms";
+};
+
 pub(super) const NODE_HEADLINES: &[Headline] = headlines! {
     "produce" MB_s "produce, 64 KiB batches" "MB/s";
     "synced-produce" MB_s "produce, 64 KiB batches, `flush.messages=1`" "MB/s";
@@ -103,13 +112,13 @@ pub(super) const CHARTS: &[Chart] = &[
 ];
 
 /// Formats the medians of the headlines that have results for both servers.
-pub(super) fn format_comparison(headlines: &[Headline], runs: &[StoredRun]) -> String {
+pub(super) fn format_comparison(title: &str, headlines: &[Headline], runs: &[StoredRun]) -> String {
     let rows = headlines.iter().filter_map(|headline| {
         let kafka = headline.format_median(KAFKA, runs)?;
         let klamm = headline.format_median(KLAMM, runs)?;
         Some(format!("| {} | {kafka} | {klamm} |\n", headline.title))
     });
-    with_header("| one node (median) | Kafka | Klamm |\n|---|---|---|\n", rows)
+    with_header(&format!("| {title} (median) | Kafka | Klamm |\n|---|---|---|\n"), rows)
 }
 
 /// Formats Klamm's medians on several nodes. Kafka's are omitted, because several JVMs starve on a small machine.
@@ -173,7 +182,7 @@ mod tests {
 
     #[test]
     fn every_headline_is_a_row_of_the_full_tables() {
-        let mut lists = vec![README_HEADLINES, NODE_HEADLINES, CLUSTER_HEADLINES];
+        let mut lists = vec![README_HEADLINES, ZONE_HEADLINES, NODE_HEADLINES, CLUSTER_HEADLINES];
         lists.extend(CHARTS.iter().map(|chart| chart.headlines));
         for headline in lists.into_iter().flatten() {
             let mut rows = TABLES.iter().flat_map(|table| table.rows);
@@ -201,7 +210,7 @@ mod tests {
         let runs = results("lost-host", "outage_s", 2.0, 1.0);
         assert!(format_gray_failures(&runs).ends_with("---|\n| a host disappears | 2.00 | 1.00 |\n"));
         assert_eq!(format_gray_failures(&[]), "");
-        assert_eq!(format_comparison(NODE_HEADLINES, &runs), "");
+        assert_eq!(format_comparison("one node", NODE_HEADLINES, &runs), "");
         assert_eq!(format_cluster(&runs), "");
     }
 }

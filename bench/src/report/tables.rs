@@ -63,6 +63,30 @@ macro_rules! tables {
 }
 
 pub(super) const TABLES: &[Table] = tables! {
+    "zones" {
+        "zones-java" "one default Java producer, one partition" {
+            rec_s "throughput, records/s" RatioAtLeast(3.0);
+        }
+        "zones-synced" "the same with `flush.messages=1`" {
+            rec_s "throughput, records/s" RatioAtLeast(3.0);
+        }
+        "zones-librdkafka" "default librdkafka, 2,000 keyed records/s on 48 partitions" {
+            p50_ms "p50 acknowledgement latency, ms" None because "working-ahead";
+            p99_ms "p99 acknowledgement latency, ms" AtMost(25.0) because "working-ahead";
+        }
+        "zones-idempotent" "the same with idempotence and `linger.ms=10`" {
+            p50_ms "p50 acknowledgement latency, ms" None because "working-ahead";
+            p99_ms "p99 acknowledgement latency, ms" AtMost(30.0) because "working-ahead";
+        }
+        "zones-steady" "four franz-go producers, 2,000 records/s on 12 partitions" {
+            cores "CPU of all nodes, cores" None;
+            p50_ms "p50 end-to-end latency, ms" None because "starved-jvms";
+            p99_ms "p99 end-to-end latency, ms" None because "starved-jvms";
+        }
+        "zones-lone" "one record at a time" {
+            p50_ms "p50 end-to-end latency, ms" None;
+        }
+    }
     "produce,fetch,small,e2e,conns" {
         "produce" "produce 64 KiB batches" {
             MB_s "throughput, MB/s" RatioAtLeast(2.5);
@@ -284,7 +308,7 @@ pub(super) const TABLES: &[Table] = tables! {
             p999_ms "p99.9 end-to-end latency, ms" None because "starved-jvms";
         }
     }
-    "replication-cost,distant-replicas" {
+    "replication-cost" {
         "replication-cost" "3,000 records/s on 100 partitions" {
             cores "CPU of all nodes, cores" None;
             syscalls_per_record "system calls per record, count" None;
@@ -306,9 +330,6 @@ pub(super) const TABLES: &[Table] = tables! {
             one_p50_ms "p50 latency to one broker, ms" None;
             all_p50_ms "p50 latency to three brokers in turn, ms" None;
             all_times "the second ÷ the first, factor" AtMost(1.5);
-        }
-        "distant-replicas" "one Java producer with `linger.ms=0`, 2 ms between the brokers" {
-            rec_s "throughput, records/s" None;
         }
     }
     "steady-single,fan-out,max-rate,secured" {

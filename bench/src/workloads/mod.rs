@@ -34,6 +34,7 @@ mod tiered;
 mod tls;
 mod topics;
 mod transactions;
+mod zones;
 
 use std::time::Duration;
 
@@ -144,7 +145,7 @@ const GROUPS: &[(&[&str], MeasureFn)] = &[
     (&["steady"], steady::measure),
     (&["open-messaging"], steady::measure_keyless),
     (&["replication-cost"], replication_cost::measure),
-    (&["distant-replicas"], replication_cost::measure_distant),
+    (&["zones"], zones::measure),
     (&["steady-single", "fan-out", "max-rate"], single_node::measure),
     (&["secured"], single_node::measure_secured),
     (&["threads"], threads::measure),

@@ -1,18 +1,16 @@
-//! Measures what three replicas cost below saturation, next to the floor, and the throughput of one producer over a distance.
+//! Measures what three replicas cost below saturation, next to the floor.
 
 use std::process::Command;
-use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 
 use super::{Bench, replicas, steady};
 use crate::implementation::Implementation;
 use crate::journal::{Journal, figures};
+use crate::layout;
 use crate::node::Node;
-use crate::{layout, program};
 
 const MIN_IN_SYNC: (&str, &str) = ("min.insync.replicas", "2");
-const ROUND_TRIP_TIME: Duration = Duration::from_millis(2);
 
 pub(super) fn measure(bench: &Bench, journal: &mut Journal, implementation: Implementation) -> Result<()> {
     if implementation != Implementation::Klamm {
@@ -90,31 +88,4 @@ fn can_count_syscalls() -> bool {
         .args(["stat", "-e", "raw_syscalls:sys_enter", "true"])
         .output();
     perf.is_ok_and(|output| output.status.success())
-}
-
-/// Runs one Java producer without a linger against one partition, whose followers are [`ROUND_TRIP_TIME`] away.
-pub(super) fn measure_distant(bench: &Bench, journal: &mut Journal, implementation: Implementation) -> Result<()> {
-    let mut nodes = replicas::start_distant(implementation, "distant", &[MIN_IN_SYNC], ROUND_TRIP_TIME)?;
-    let topic = ["distant".to_owned()];
-    nodes[0].retry("create a topic", |connection| connection.create_topics(&topic, 1, 3))?;
-    let records = bench.plan.steady_seconds * 10_000;
-    let arguments = format!(
-        "--topic distant --throughput -1 --record-size 1024 --num-records {records} --producer-props linger.ms=0"
-    );
-    for number in 1..=bench.plan.steady_runs {
-        journal
-            .progress
-            .step(&format!("{implementation} distant-replicas: run {number}"));
-        let mut producer = Implementation::Kafka.command("org.apache.kafka.tools.ProducerPerformance", "");
-        producer
-            .args(arguments.split(' '))
-            .arg(format!("bootstrap.servers={}", nodes[0].bootstrap()));
-        let output = program::output(&mut producer, Duration::from_secs(300))?;
-        let summary = output.rsplit_once(&format!("{records} records sent, "));
-        let rate = summary.and_then(|(_, rest)| rest.split(' ').next()?.parse().ok());
-        let rate = rate.with_context(|| format!("the producer did not send all records: {output}"))?;
-        let method = format!("kafka-producer-perf-test {arguments}");
-        journal.add_measured(implementation, "distant-replicas", &method, [("rec_s", rate)]);
-    }
-    nodes.iter_mut().try_for_each(Node::kill)
 }
