@@ -9,7 +9,7 @@ use super::{Bench, replicas, steady};
 use crate::implementation::Implementation;
 use crate::journal::{Journal, Run, figures};
 use crate::node::Node;
-use crate::{layout, prerequisites, program};
+use crate::{layout, memory, prerequisites, program};
 
 const ROUND_TRIP_TIME: Duration = Duration::from_millis(2);
 const KEYED_PARTITIONS: i32 = 48;
@@ -29,8 +29,7 @@ pub(super) fn measure(bench: &Bench, journal: &mut Journal, implementation: Impl
         .set_topic_configs("zones-synced", &[("flush.messages", "1")])?;
     let seconds = bench.plan.steady_seconds;
     let rate = bench.plan.light_rate;
-    // A run is long enough for the JVM to compile the producer, or the rate would be that of its interpreter.
-    let java = |topic| run_java(&nodes[0], topic, seconds * 15_000);
+    let java = |topic| run_java(&nodes[0], topic, seconds * 12_000);
     let librdkafka = |workload, settings| run_librdkafka(bench, &nodes[0], workload, settings);
     let franz_go = |workload, load: &str| {
         let arguments: Vec<&str> = load.split(' ').collect();
@@ -63,16 +62,23 @@ pub(super) fn measure(bench: &Bench, journal: &mut Journal, implementation: Impl
 }
 
 /// Sends records from one Java producer with its default settings, as fast as it can. The topic names the workload.
+///
+/// The result is the median rate of the run's seconds. The mean would charge the producer's warm-up mostly to the shorter run.
 fn run_java(node: &Node, topic: &'static str, records: u64) -> Result<Run> {
-    let arguments = format!("--topic {topic} --throughput -1 --record-size 1024 --num-records {records}");
+    let arguments =
+        format!("--topic {topic} --throughput -1 --record-size 1024 --num-records {records} --reporting-interval 1000");
+    memory::prefault(records * 1024 * 3);
     let mut producer = Implementation::Kafka.command("org.apache.kafka.tools.ProducerPerformance", "");
     producer
         .args(arguments.split(' '))
         .args(["--bootstrap-server", &node.bootstrap()]);
     let output = program::output(&mut producer, RUN_TIME_MAX)?;
-    let summary = output.rsplit_once(&format!("{records} records sent, "));
-    let rate = summary.and_then(|(_, rest)| rest.split(' ').next()?.parse().ok());
-    let rate = rate.with_context(|| format!("the producer did not send all records: {output}"))?;
+    let is_complete = output.contains(&format!("{records} records sent, "));
+    ensure!(is_complete, "the producer did not send all records: {output}");
+    let parse_rate = |line: &str| line.split_once(" records sent, ")?.1.split(' ').next()?.parse().ok();
+    let mut rates: Vec<f64> = output.lines().filter_map(parse_rate).collect();
+    rates.sort_by(f64::total_cmp);
+    let rate = *rates.get(rates.len() / 2).context("the producer printed no rate")?;
     Ok(Run {
         implementation: node.implementation,
         workload: topic,
