@@ -123,6 +123,39 @@ fn a_consumer_fetch_visits_no_idle_partition() {
     });
 }
 
+/// The Java 3.x consumer drops a partition while it buffers that partition's records.
+#[test]
+fn a_fetch_returns_early_after_its_session_dropped_a_partition_with_records() {
+    for (had_records, is_added_again, expected) in [(false, false, 0..=0), (true, true, 1..=1), (true, false, 2..=25)] {
+        with_node("", |node| async move {
+            node.create_topic("t", 2).await;
+            let topic_id = id(&node, "t");
+            let mut consumer = SessionClient::open(&node, fetch(from_start(topic_id, 2))).await;
+            if had_records {
+                produce(&node, "t", 0, 10).await;
+                consumer.fetch().await;
+            }
+            let position = std::mem::take(&mut consumer.request.topics);
+            consumer.request.max_wait_ms = 500;
+            consumer.request.forgotten_topics_data = vec![ForgottenTopic {
+                topic_id,
+                partitions: vec![0],
+                ..Default::default()
+            }];
+            let mut early_count = 0;
+            for number in 0..30 {
+                if number == 1 && is_added_again {
+                    consumer.request.topics.clone_from(&position);
+                }
+                let start = node.io().clock.monotonic();
+                consumer.fetch().await;
+                early_count += usize::from(node.io().clock.monotonic().since(start) < Duration::from_millis(500));
+            }
+            assert!(expected.contains(&early_count), "{expected:?}: {early_count}");
+        });
+    }
+}
+
 #[test]
 fn an_idle_follower_is_not_visited_and_stays_in_the_isr() {
     with_node(SHORT_LAG, |node| async move {

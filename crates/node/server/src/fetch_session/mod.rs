@@ -8,6 +8,7 @@
 //! duplicated request is detected; the cache holds at most `max.incremental.fetch.session.cache.slots` sessions.
 
 mod cache;
+mod dropped_partitions;
 mod session;
 mod subscriber;
 

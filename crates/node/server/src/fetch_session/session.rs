@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::hash::BuildHasher;
 use std::sync::Arc;
+use std::time::Duration;
 
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
@@ -13,6 +14,7 @@ use klamm_types::{BrokerEpoch, ErrorCode, NodeId, PartitionId, TopicName, Uuid};
 use parking_lot::Mutex;
 use slab::Slab;
 
+use super::dropped_partitions::DroppedPartitions;
 use crate::request::ConnectionId;
 
 /// A topic as the client identified it: by name up to version 12, by ID from version 13.
@@ -84,6 +86,7 @@ pub(crate) struct FetchSession {
     reader: Option<Reader>,
     ready: ReadyQueue,
     clock: FetchClock,
+    dropped: DroppedPartitions,
 }
 
 pub(crate) type SharedSession = Arc<Mutex<FetchSession>>;
@@ -98,6 +101,8 @@ struct SessionPartition {
     log_start_offset: i64,
     /// The position in the serving order. A partition that returned records moves to the end, so that none starves.
     turn: u64,
+    /// Whether the last result had records.
+    had_records: bool,
     /// The subscription to the partition's next change, which is present while the partition is idle.
     subscription: Option<Subscription>,
 }
@@ -160,9 +165,10 @@ impl FetchSession {
             reader: None,
             ready: ReadyQueue::default(),
             clock: FetchClock::default(),
+            dropped: DroppedPartitions::default(),
         };
         for (request, reported) in results {
-            session.insert(request, reported.retained_high_watermark(), reported.log_start_offset);
+            session.insert(request, Some(reported));
         }
         session
     }
@@ -205,11 +211,16 @@ impl FetchSession {
                     entry.change(request);
                     entry.activate(slot, &mut self.active);
                 }
-                None => self.insert(request.clone(), -1, -1),
+                None => {
+                    self.dropped.record_addition();
+                    self.insert(request.clone(), None);
+                }
             }
         }
         for (topic, partition) in forgotten {
-            self.remove(topic, *partition);
+            if self.remove(topic, *partition).is_some_and(|entry| entry.had_records) {
+                self.dropped.record_drop();
+            }
         }
         self.epoch = next_epoch(epoch);
         Ok(())
@@ -227,6 +238,11 @@ impl FetchSession {
         self.activate_ready();
         self.clock.advance(now);
         self.active_requests()
+    }
+
+    /// Returns the limit on the wait of a consumer's request that starts `now`.
+    pub(super) fn limit_wait(&mut self, now: Monotonic) -> Option<Duration> {
+        self.dropped.start_request(now)
     }
 
     pub(super) fn active_requests(&self) -> Vec<(Slot, PartitionRequest)> {
@@ -269,6 +285,7 @@ impl FetchSession {
             || reported.is_error;
         entry.high_watermark = reported.retained_high_watermark();
         entry.log_start_offset = reported.log_start_offset;
+        entry.had_records = reported.has_records;
         if reported.has_records {
             self.active.remove(&entry.turn);
             entry.turn = self.next_turn;
@@ -281,8 +298,8 @@ impl FetchSession {
         is_new
     }
 
-    /// Adds an active partition at the end of the serving order, with the offsets that the client knows.
-    fn insert(&mut self, request: PartitionRequest, high_watermark: i64, log_start_offset: i64) {
+    /// Adds an active partition at the end of the serving order, with the result that the client has received, if any.
+    fn insert(&mut self, request: PartitionRequest, reported: Option<ReportedState>) {
         self.remove(&request.topic, request.partition);
         let slot = self.partitions.vacant_key() as Slot;
         let turn = self.next_turn;
@@ -290,9 +307,10 @@ impl FetchSession {
         self.active.insert(turn, slot);
         let entry = SessionPartition {
             request,
-            high_watermark,
-            log_start_offset,
+            high_watermark: reported.map_or(-1, ReportedState::retained_high_watermark),
+            log_start_offset: reported.map_or(-1, |reported| reported.log_start_offset),
             turn,
+            had_records: reported.is_some_and(|reported| reported.has_records),
             subscription: None,
         };
         self.partitions.insert(entry);
@@ -311,15 +329,14 @@ impl FetchSession {
         self.slots.find(hash(topic, partition), is_match).copied()
     }
 
-    fn remove(&mut self, topic: &TopicRef, partition: PartitionId) {
-        let Some(slot) = self.slot_of(topic, partition) else {
-            return;
-        };
+    fn remove(&mut self, topic: &TopicRef, partition: PartitionId) -> Option<SessionPartition> {
+        let slot = self.slot_of(topic, partition)?;
         if let Ok(entry) = self.slots.find_entry(hash(topic, partition), |other| *other == slot) {
             entry.remove();
         }
         let entry = self.partitions.remove(slot as usize);
         self.active.remove(&entry.turn);
+        Some(entry)
     }
 }
 

@@ -6,6 +6,7 @@
 //! request that is dropped or throttled transfers no subscriptions, so its partitions stay active.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use klamm_io::Monotonic;
 use klamm_replica::{FetchClock, Interest, Partition, ReadyQueue};
@@ -21,6 +22,7 @@ pub(crate) struct Subscriber {
     clock: FetchClock,
     interest: Interest,
     has_idle_partitions: bool,
+    wait_max: Option<Duration>,
 }
 
 impl Subscriber {
@@ -35,6 +37,7 @@ impl Subscriber {
         let mut session = shared.lock();
         let interest = reader.interest();
         let is_latest = session.epoch() == epoch;
+        let wait_max = session.limit_wait(now).filter(|_| reader.follower.is_none());
         let active = if is_latest {
             session.start_request(reader, now)
         } else {
@@ -47,12 +50,18 @@ impl Subscriber {
             clock: session.clock().clone(),
             interest,
             has_idle_partitions: is_latest && active.len() < session.len(),
+            wait_max,
         };
         (subscriber, active)
     }
 
     pub(crate) fn clock(&self) -> &FetchClock {
         &self.clock
+    }
+
+    /// Returns the session's limit on the time for which this request waits for records.
+    pub(crate) fn wait_max(&self) -> Option<Duration> {
+        self.wait_max
     }
 
     /// Returns whether the session had idle partitions when the request started.

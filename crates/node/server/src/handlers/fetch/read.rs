@@ -92,6 +92,8 @@ pub(super) fn prepare(session: &Session<'_>, request: &FetchRequestRef<'_>) -> R
         min_bytes: size(request.min_bytes.min(max_bytes)),
         max_bytes: size(max_bytes),
     };
+    let max_wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
+    let session_wait_max = subscriber.as_ref().and_then(Subscriber::wait_max);
     let mut fetch = Fetch {
         context,
         subscriber,
@@ -99,7 +101,7 @@ pub(super) fn prepare(session: &Session<'_>, request: &FetchRequestRef<'_>) -> R
         options,
         reading: (limits, Vec::with_capacity(requests.len())),
         completed: Vec::new(),
-        max_wait: Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)),
+        max_wait: max_wait.min(session_wait_max.unwrap_or(max_wait)),
         throttle_ms,
         crosses_racks: crosses_racks(session, request),
     };
