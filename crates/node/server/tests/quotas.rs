@@ -24,7 +24,7 @@ pub(crate) async fn connect(node: &Node, client_id: &str) -> Connection {
     Connection::open(&node.io(), "node", CLIENT_PORT, config).await.unwrap()
 }
 
-async fn set_quota(node: &Node, entity: (&str, Option<&str>), key: &str, value: f64) {
+pub(crate) async fn set_quota(node: &Node, entity: (&str, Option<&str>), key: &str, value: f64) {
     let entry = EntryData {
         entity: vec![EntityData {
             entity_type: entity.0.to_owned(),

@@ -13,16 +13,17 @@ use klamm_types::{ErrorCode, NodeId, Timestamp, Uuid};
 
 use super::node::{CLUSTER_ID, Node, with_node};
 use super::produce::{VERSION, connect, parse_response, reply, set_in_sync};
+use super::quotas::set_quota;
 
 /// Builds a request for each word: a partition's number follows `i` for an idempotent batch, `p` for a plain one, and `x` for a
-/// corrupt one. `m` is a Metadata request.
+/// corrupt one. `m` is a Metadata request, and `-` names the topic without a partition.
 fn encode(words: &str) -> Vec<u8> {
     let mut sequences = [0; 3];
     let requests = words.split(' ').zip(0..).map(|(word, id)| {
         if word == "m" {
             return frame::request(&MetadataRequest::default(), 1, id, None).unwrap();
         }
-        let partitions = word.as_bytes().chunks(2).map(|name| {
+        let partitions = word.as_bytes().chunks_exact(2).map(|name| {
             let index = usize::from(name[1] - b'0');
             let mut batch = batches::keyless(Timestamp(1_700_000_000_000), b"value");
             if name[0] == b'i' {
@@ -80,6 +81,7 @@ fn a_connection_works_ahead_only_under_the_rule() {
         ("i0x1 i0", 1),
         ("i0 x1 i0", 1),
         ("i0 i0 m i0", 2),
+        ("i0 - i0", 1),
         (&many, 128),
     ] {
         with_node("", |node| async move {
@@ -89,6 +91,21 @@ fn a_connection_works_ahead_only_under_the_rule() {
             assert_eq!(stored_count(&node), words.matches(['i', 'p']).count() as i64, "{words}");
         });
     }
+}
+
+#[test]
+fn a_connection_does_not_work_ahead_after_a_throttled_response() {
+    with_node("", |node| async move {
+        node.create_topic("t", 3).await;
+        set_quota(&node, ("client-id", None), "producer_byte_rate", 10.0).await;
+        let mut stream = connect(&node).await;
+        stream.send(&[Part::Bytes(&encode("p1p2"))]).await.unwrap();
+        reply(&mut stream).await.unwrap();
+        // Like the request quota, the new limit throttles no request before it is stored.
+        set_quota(&node, ("client-id", None), "producer_byte_rate", 1e9).await;
+        time::sleep(Duration::from_secs(60)).await;
+        assert_eq!(send(&node, &mut stream, "i0 i0 i0").await, 2 + 1);
+    });
 }
 
 /// The other replica is fenced and outside the ISR, but may return and become the leader.

@@ -42,6 +42,8 @@ pub(crate) struct Connection {
     pub(super) commits: CommitQueue,
     /// The time for which the connection is muted once all stored requests are answered.
     mute_ms: i32,
+    /// Whether the last response had a throttle time.
+    pub(super) was_throttled: bool,
     apis: Apis,
     client: Client,
     /// `connections.max.idle.ms`.
@@ -73,6 +75,7 @@ impl Connection {
             channel: Channel::new(stream, apis.clone(), limits, metrics),
             commits: CommitQueue::default(),
             mute_ms: 0,
+            was_throttled: false,
             apis,
             client,
             permit,
@@ -356,6 +359,7 @@ impl Connection {
         let mute_ms = self.channel.outgoing.take_mute_ms();
         self.channel.phases.replied(mute_ms);
         self.mute_ms = self.mute_ms.max(mute_ms);
+        self.was_throttled = mute_ms > 0;
     }
 
     pub(super) async fn mute_if_throttled<F: Future<Output = CloseReason>>(

@@ -41,7 +41,8 @@ impl Connection {
         };
         self.channel.phases.handled(false);
         let is_ready = self.commits.is_empty() && request.is_ready();
-        let is_throttled = request.throttle_ms() > 0;
+        // The request quota is charged only with the response, and one mute would cover all requests that were stored until then.
+        let is_throttled = request.throttle_ms() > 0 || self.was_throttled;
         if !is_ready {
             self.channel.phases.deferred();
         }

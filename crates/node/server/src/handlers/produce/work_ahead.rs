@@ -148,8 +148,10 @@ fn key(partition: &Partition) -> (Uuid, PartitionId) {
     (partition.topic_id(), partition.name().partition)
 }
 
+/// A topic without partitions counts too, because no limit would cover the memory for its name.
 fn has_rejection(request: &PendingProduce) -> bool {
     request.appends.iter().any(|append| append.reply.error_code != 0)
+        || request.topics.iter().any(|topic| topic.partitions_count == 0)
 }
 
 /// The limits of a connection's unanswered requests, which hold no records. Together they take about half a MiB.
