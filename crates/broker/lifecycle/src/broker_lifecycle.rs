@@ -425,7 +425,7 @@ impl Lifecycle {
         } else {
             // Never retry immediately after a failure.
             self.is_urgent = false;
-            self.take_heartbeat_delay()
+            self.take_heartbeat_delay(succeeded)
         };
         self.next_send_at = self.io.clock.monotonic().plus(delay);
     }

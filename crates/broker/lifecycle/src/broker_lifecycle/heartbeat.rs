@@ -71,11 +71,11 @@ impl Lifecycle {
     }
 
     /// Returns the time until the next regular heartbeat.
-    pub(super) fn take_heartbeat_delay(&mut self) -> Duration {
+    pub(super) fn take_heartbeat_delay(&mut self, has_succeeded: bool) -> Duration {
         let interval = self.config.heartbeat_interval;
         if std::mem::take(&mut self.is_handover_pending) {
             interval.min(HANDOVER_RETRY_BACKOFF)
-        } else if self.config.session.early_failover().is_withdrawn() {
+        } else if has_succeeded && self.config.session.early_failover().is_withdrawn() {
             interval.min(INTERVAL_WITHOUT_CONSENT_MAX)
         } else {
             interval
