@@ -135,6 +135,7 @@ async fn update_sockets_and_replicas(
             replicas.set_node_config(config, image);
         }
         subscribers.sockets.set_client_quotas(&image.client_quotas).await;
+        replicas.finish_commits(&update.delta).await;
         let misplaced = replicas.apply_metadata(&update.delta, image);
         replicas.readiness().set_applied_offset(update.published.last_offset);
         subscribers.assignments.report(misplaced).await;

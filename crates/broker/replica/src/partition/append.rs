@@ -80,11 +80,15 @@ impl<'a> From<&'a mut [u8]> for Submission<'a> {
 
 impl Partition {
     /// Returns whether the records up to `last_offset`, appended in `leader_epoch`, are committed. The epoch may have
-    /// increased since, provided that this broker remained the leader.
+    /// increased since, provided that this broker remained the leader until the commit.
     pub fn commit_of(&self, last_offset: Offset, leader_epoch: LeaderEpoch) -> Commit {
         let state = self.state.lock();
+        let resignation = state.resignation.as_ref();
         let leader = match state.check_led_since(leader_epoch) {
             Ok(leader) => leader,
+            Err(_) if resignation.is_some_and(|last| last.has_committed(last_offset, leader_epoch)) => {
+                return Commit::Done;
+            }
             Err(error) => return Commit::lost(&error),
         };
         if state.log.as_ref().is_none_or(|log| log.high_watermark() <= last_offset) {
@@ -302,6 +306,9 @@ impl ReplicaState {
     /// Fails unless the role, the mirror state and the ISR allow an append. A read-only mirror receives markers, but skips them.
     fn check_append(&self, append: Append) -> Result<(), PartitionError> {
         self.check_role(ReadFrom::Leader, LeaderEpoch::NONE)?;
+        if self.role.leader()?.has_resigned() {
+            return Err(PartitionError::NotLeader);
+        }
         match (self.config.is_read_only(), append.origin) {
             (true, AppendOrigin::Coordinator) => Ok(()),
             (true, _) => Err(PartitionError::ReadOnlyMirror),

@@ -6,6 +6,7 @@
 //!
 //! Long because all rules operate on one shared state, and their tests make up half of the file.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use klamm_io::Monotonic;
@@ -28,6 +29,8 @@ pub struct Leader {
     progress: Box<[Progress]>,
     isr: Isr,
     is_reassigning: bool,
+    /// Whether the metadata names another leader, so that this one only finishes its commits.
+    has_resigned: bool,
 }
 
 /// The in-sync replicas, including the leader.
@@ -90,6 +93,7 @@ impl Leader {
             progress: collect_exactly(progress, registration),
             isr: Isr::committed(&registration.isr),
             is_reassigning: registration.is_reassigning(),
+            has_resigned: false,
         }
     }
 
@@ -148,6 +152,16 @@ impl Leader {
     /// Returns whether this broker has been the leader without interruption since `epoch`.
     pub fn has_led_since(&self, epoch: LeaderEpoch) -> bool {
         (self.since..=self.epoch).contains(&epoch)
+    }
+
+    /// Stops the appends, and returns the epochs of this leadership.
+    pub(super) fn resign(&mut self) -> RangeInclusive<LeaderEpoch> {
+        self.has_resigned = true;
+        self.since..=self.epoch
+    }
+
+    pub(super) fn has_resigned(&self) -> bool {
+        self.has_resigned
     }
 
     /// Returns the number of replicas, including the leader.

@@ -24,6 +24,7 @@ mod read;
 pub(crate) mod reading;
 mod relocation;
 pub(crate) mod remote_tier;
+pub(crate) mod resignation;
 mod role;
 mod round_trips;
 mod state;
@@ -140,6 +141,7 @@ impl Partition {
             writes: WriteQueue::default(),
             validator: None,
             role: Role::None,
+            resignation: None,
             partition_epoch: PartitionEpoch(-1),
             config,
             reported: None,

@@ -26,7 +26,7 @@ use crate::directories::opening::{OpenError, OpenPlan, Opening, Outcome};
 use crate::metadata::log_settings::mirror_state;
 use crate::metadata::metadata_state::{DirectoryAssignment, DiskJob, MetadataProgress};
 use crate::metadata::removed_replica::RemovedReplica;
-use crate::partition::Partition;
+use crate::partition::{Partition, resignation};
 
 /// Pending disk work.
 #[derive(Debug, Default)]
@@ -46,6 +46,15 @@ impl DiskWork {
 }
 
 impl ReplicaManager {
+    /// Finishes the commits of the partitions that `delta` gives to another leader. Call it directly before [`Self::apply_metadata`].
+    pub async fn finish_commits(&self, delta: &MetadataDelta) {
+        let changes = delta.changed_partitions();
+        let lost = changes.filter(|change| change.after.is_some_and(|after| after.leader != self.context.node_id));
+        let partitions = lost.filter_map(|change| self.table.identified(change.topic.id, change.partition));
+        let partitions = partitions.collect();
+        resignation::resign(partitions).await;
+    }
+
     /// Applies a metadata change. Calls must be sequential and in order. On return, every partition in the table has
     /// the role that `image` specifies. New partitions are delivered later by [`Self::new_partitions`].
     ///
