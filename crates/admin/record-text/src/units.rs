@@ -84,8 +84,11 @@ fn parse_date_time(text: &str, zone: &TimeZone) -> Result<Option<Timestamp>, Str
     Ok(timestamp.unambiguous().ok())
 }
 
-/// Parses a size with a unit. `10G` is rejected, because it could be `10GB` or `10GiB`.
+/// Parses a size with a unit. `10G` is rejected, because it could be `10GB` or `10GiB`, and `10Gb`, because it could be bits.
 pub fn parse_bytes(text: &str) -> Option<i64> {
+    if text.ends_with('b') && text.contains(char::is_uppercase) {
+        return None;
+    }
     let size = ParseOptions::default().reject_short_units().parse(text).ok()?;
     // The library would read 1.5 as one byte.
     i64::try_from(size.0)
@@ -157,6 +160,7 @@ mod tests {
             ("10GiB", Some("10737418240")),
             ("-1", Some("-1")),
             ("10G", None),
+            ("10Gb", None),
             ("10m", None),
             ("1.5", None),
             ("-1GB", None),

@@ -1,6 +1,6 @@
 //! The clap value parsers that several commands share.
 
-use std::fmt::Debug;
+use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -44,11 +44,13 @@ pub(crate) fn percent(range: RangeInclusive<u8>) -> impl TypedValueParser<Value 
     }
 }
 
-fn check_range<T: PartialOrd + Debug>(number: T, range: &RangeInclusive<T>) -> Result<T, String> {
-    if range.contains(&number) {
-        Ok(number)
+fn check_range<T: PartialOrd + Display>(number: T, range: &RangeInclusive<T>) -> Result<T, String> {
+    if number < *range.start() {
+        Err(format!("the minimum is {}", range.start()))
+    } else if number > *range.end() {
+        Err(format!("the maximum is {}", range.end()))
     } else {
-        Err(format!("{number:?} is not in {range:?}"))
+        Ok(number)
     }
 }
 

@@ -295,8 +295,7 @@ impl fmt::Display for Note {
             Self::MinIsrAboveReplicas { count, first } => write!(
                 f,
                 "Partitions whose min.insync.replicas exceeds their replication factor are not balanced, because they \
-                 would reject acks=all during a move: {first} and {} more.",
-                count - 1
+                 would reject acks=all during a move: {first} ({count} in total)."
             ),
             Self::Closed {
                 broker,

@@ -117,8 +117,8 @@ fn mistakes_in_the_command_line_are_explained() {
             ("balance aply", "a similar subcommand exists: 'apply'"),
             ("balance plan extra", "unexpected argument 'extra'"),
             ("balance status --throttle 5000", "unexpected argument '--throttle'"),
-            ("balance apply --throttle 0", "0 is not in 1000.."),
-            ("balance apply --disk-limit 101", "101 is not in 10..=100"),
+            ("balance apply --throttle 0", "the minimum is 1000"),
+            ("balance apply --disk-limit 101", "the maximum is 100"),
             ("balance plan --goals speed", "[possible values: capacity, "),
             ("balance plan --broker 9", "Broker 9 is not registered."),
             (
