@@ -9,7 +9,7 @@ use anyhow::Result;
 use klamm_testkit::{Process, wait_while};
 use tempfile::TempDir;
 
-use super::injector::{Injector, next_node};
+use super::injector::{Injector, NODES, next_node};
 use crate::replication::namespaces::{Namespaces, TEST};
 
 const DISTANT_ONE_WAY_DELAY: Duration = Duration::from_millis(150);
@@ -58,6 +58,12 @@ impl DelayedLink {
         }
         Ok(())
     }
+}
+
+/// Delays the packets between all nodes by `delay` in each direction.
+pub(super) fn delay_all_links(network: &Namespaces, delay: Duration) -> Result<Vec<DelayedLink>> {
+    let links = (1..=NODES).map(|id| DelayedLink::create(network, id, next_node(id), delay));
+    links.collect()
 }
 
 /// Restarts a node at a round trip of 300 ms from the two others. A delay that rises on established connections is a different fault.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
-use super::delay::DelayedLink;
+use super::delay::{DelayedLink, delay_all_links};
 use super::fault::{Fault, Target};
 use super::name_server::{NameServer, host_name};
 use super::sandbox::EXIT_WITH_PARENT;
@@ -164,11 +164,7 @@ impl Injector {
             }
             Fault::SaturatedCpu => saturation::saturate_cpus(&mut active.load)?,
             Fault::SaturatedDisk => saturation::saturate_disks(&mut active.load, node)?,
-            Fault::SlowNetwork => {
-                let links =
-                    (1..=NODES).map(|id| DelayedLink::create(&self.network, id, next_node(id), SLOW_NETWORK_DELAY));
-                active.delayed_links = links.collect::<Result<_>>()?;
-            }
+            Fault::SlowNetwork => active.delayed_links = delay_all_links(&self.network, SLOW_NETWORK_DELAY)?,
             // The other faults consist of firewall rules only.
             _ => {}
         }

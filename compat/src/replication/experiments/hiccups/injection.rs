@@ -9,7 +9,7 @@ use anyhow::{Result, anyhow};
 use super::leader_moves;
 use super::matrix::{Disks, Hiccup};
 use super::memory_limit::{self, StalledProducers};
-use crate::node::{DiskFreeze, Implementation};
+use crate::node::{DiskFreeze, Implementation, Member};
 use crate::replication::cluster::ReplicatedCluster;
 use crate::replication::experiments::bulk_load::{BulkLoad, BulkResults};
 use crate::replication::experiments::delay::{DelayedLink, move_away};
@@ -35,6 +35,9 @@ const ELECTION_COUNT_SHORT: usize = 32;
 const ELECTION_COUNT: usize = 100;
 const RESTART_COUNT_SHORT: usize = 3;
 const RESTART_COUNT: usize = 12;
+const KILL_COUNT: usize = 6;
+const REASSIGNMENT_COUNT: usize = 10;
+const ELECTION_PAUSE: Duration = Duration::from_millis(300);
 
 /// A hiccup that is ready to be injected.
 pub(super) struct Injection {
@@ -60,13 +63,17 @@ impl Injection {
         let cluster = &mut injector.cluster;
         let victim = match cluster.nodes.len() {
             1 => 1,
+            // The last node receives the reassigned partition.
+            _ if hiccup == Hiccup::Reassignments => cluster.wait_for_controller()? % 2 + 1,
             _ => next_node(cluster.wait_for_controller()?),
         };
         let mut delayed_links = Vec::new();
         if hiccup == Hiccup::ShortPauses {
             BulkLoad::create_topic(cluster)?;
-        } else if hiccup == Hiccup::Elections {
+        } else if matches!(hiccup, Hiccup::Elections | Hiccup::UnstalledElections) {
             leader_moves::assign_partitions(cluster, partitions, victim)?;
+        } else if hiccup == Hiccup::Reassignments {
+            leader_moves::assign_to_first_nodes(cluster, partitions, victim)?;
         } else if hiccup == Hiccup::DistantReplica {
             delayed_links = move_away(injector, victim)?;
         }
@@ -100,14 +107,23 @@ impl Injection {
             Hiccup::Pause(length) => pause(cluster, victim, length)?,
             Hiccup::DistantReplica => Incident::wait(DISTANCE_TIME),
             Hiccup::StalledProducers => stall_producers(cluster, victim)?,
-            Hiccup::Elections => {
+            Hiccup::Elections | Hiccup::UnstalledElections => {
                 let count = if is_short { ELECTION_COUNT_SHORT } else { ELECTION_COUNT };
-                leader_moves::elect_during_pauses(cluster, &self.partitions, victim, count)?;
+                let pause = ELECTION_PAUSE * u32::from(self.hiccup == Hiccup::Elections);
+                leader_moves::elect_during_pauses(cluster, &self.partitions, (victim, pause), count)?;
+                Incident::since(start)
+            }
+            Hiccup::Reassignments => {
+                leader_moves::reassign_during_pauses(cluster, &self.partitions, victim, REASSIGNMENT_COUNT)?;
                 Incident::since(start)
             }
             Hiccup::RollingRestarts => {
                 let count = if is_short { RESTART_COUNT_SHORT } else { RESTART_COUNT };
-                leader_moves::restart_nodes(cluster, &self.partitions, count)?;
+                leader_moves::restart_nodes(cluster, &self.partitions, count, Member::stop)?;
+                Incident::since(start)
+            }
+            Hiccup::Kills => {
+                leader_moves::restart_nodes(cluster, &self.partitions, KILL_COUNT, Member::kill)?;
                 Incident::since(start)
             }
         };

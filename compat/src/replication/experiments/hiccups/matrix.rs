@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use self::Disks::{AllData, VictimData, VictimDataAndMetadata};
 use self::Hiccup::{
-    DistantReplica, Elections, Freeze, FreezeAndKill, Pause, RollingRestarts, SaturatedDisk, ShortPauses,
-    StalledProducers,
+    DistantReplica, Elections, Freeze, FreezeAndKill, Kills, Pause, Reassignments, RollingRestarts, SaturatedDisk,
+    ShortPauses, StalledProducers, UnstalledElections,
 };
-use self::Layout::{OneNode, ThreeNodes};
+use self::Layout::{OneNode, ThreeNodes, Zones, ZonesWithKafka, ZonesWithPrevious};
 
 /// All cells. A cell that restarts a node comes last, because the cells of a layout can share a cluster.
-pub(super) const CELLS: [Cell; 23] = [
+pub(super) const CELLS: [Cell; 36] = [
     Cell::new(OneNode, Freeze(VictimData, SHORT_FREEZE)),
     Cell::new(OneNode, Freeze(VictimData, LONG_FREEZE)),
     Cell::new(OneNode, Freeze(VictimDataAndMetadata, SHORT_FREEZE)),
@@ -35,6 +35,19 @@ pub(super) const CELLS: [Cell; 23] = [
     Cell::new(ThreeNodes, DistantReplica),
     Cell::new(ThreeNodes, RollingRestarts),
     Cell::new(ThreeNodes, FreezeAndKill),
+    Cell::new(Zones, UnstalledElections),
+    Cell::new(Zones, Elections),
+    Cell::new(Zones, Reassignments),
+    Cell::new(Zones, RollingRestarts),
+    Cell::new(Zones, Kills),
+    Cell::new(ZonesWithKafka, Elections),
+    Cell::new(ZonesWithKafka, Reassignments),
+    Cell::new(ZonesWithKafka, RollingRestarts),
+    Cell::new(ZonesWithKafka, Kills),
+    Cell::new(ZonesWithPrevious, Elections),
+    Cell::new(ZonesWithPrevious, Reassignments),
+    Cell::new(ZonesWithPrevious, RollingRestarts),
+    Cell::new(ZonesWithPrevious, Kills),
 ];
 
 /// The cells of a run with `--short`.
@@ -57,9 +70,15 @@ pub(super) struct Cell {
 pub(super) enum Layout {
     OneNode,
     ThreeNodes,
+    /// Three nodes with a round trip of 2 ms between them.
+    Zones,
+    /// Like `Zones`, but the last node runs Apache Kafka.
+    ZonesWithKafka,
+    /// Like `Zones`, but the last node runs the previous release.
+    ZonesWithPrevious,
 }
 
-/// A temporary fault. Among three nodes, its victim is not the active controller. Except in `Elections`, it leads a partition.
+/// A temporary fault. Among three nodes, its victim is not the active controller. Except in elections and reassignments, it leads a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Hiccup {
     /// Writes to these disks block for this time.
@@ -78,8 +97,14 @@ pub(super) enum Hiccup {
     StalledProducers,
     /// Preferred elections move some partitions while the victim, a follower, is stopped for 0.3 s.
     Elections,
+    /// Preferred elections move some partitions while all nodes run.
+    UnstalledElections,
+    /// A reassignment replaces a partition's leader with the last node, while the victim, its only follower, is stopped for 1.5 s.
+    Reassignments,
     /// All nodes restart in turn, and become the preferred leaders again.
     RollingRestarts,
+    /// All nodes are killed and started in turn, and become the preferred leaders again.
+    Kills,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,29 +136,33 @@ impl Cell {
     pub(super) fn permitted_reaction(self) -> Reaction {
         match (self.layout, self.hiccup) {
             (OneNode, _) | (_, Freeze(AllData, _) | DistantReplica | StalledProducers) => Reaction::Wait,
-            // The session can expire, because the last heartbeat is up to 2 s older than the pause.
-            (_, Pause(length)) if length >= seconds(7) => Reaction::ReplaceLeader,
             (_, Freeze(..) | Pause(_) | SaturatedDisk | ShortPauses) => Reaction::ShrinkIsr,
             (_, FreezeAndKill) => Reaction::ReplaceLeader,
-            (_, Elections | RollingRestarts) => Reaction::ReplaceAll,
+            (_, Elections | UnstalledElections | Reassignments | RollingRestarts | Kills) => Reaction::ReplaceAll,
+        }
+    }
+
+    /// Returns the cell whose outcome with Apache Kafka is the reference for this one.
+    pub(super) fn reference(self) -> Self {
+        match self.layout {
+            ZonesWithKafka | ZonesWithPrevious => Self::new(Zones, self.hiccup),
+            OneNode | ThreeNodes | Zones => self,
         }
     }
 }
 
 impl Layout {
     pub(super) fn node_count(self) -> usize {
-        match self {
-            OneNode => 1,
-            ThreeNodes => 3,
-        }
+        if self == OneNode { 1 } else { 3 }
+    }
+
+    pub(super) fn has_zones(self) -> bool {
+        matches!(self, Zones | ZonesWithKafka | ZonesWithPrevious)
     }
 
     /// Returns the values of `min.insync.replicas`. Each has its own topic.
     pub(super) fn min_insync_replicas(self) -> &'static [u8] {
-        match self {
-            OneNode => &[1],
-            ThreeNodes => &[1, 2],
-        }
+        if self == OneNode { &[1] } else { &[1, 2] }
     }
 }
 
@@ -143,9 +172,12 @@ impl Hiccup {
         matches!(self, DistantReplica | StalledProducers)
     }
 
-    /// Returns whether an operator requests the leader changes, so that every replaced leader can still respond to its clients.
-    pub(super) fn is_planned(self) -> bool {
-        matches!(self, Elections | RollingRestarts)
+    /// Returns whether the fault is a series of leader changes, whose total cost is compared with Apache Kafka's.
+    pub(super) fn is_series(self) -> bool {
+        matches!(
+            self,
+            Elections | UnstalledElections | Reassignments | RollingRestarts | Kills
+        )
     }
 }
 
@@ -154,6 +186,9 @@ impl fmt::Display for Cell {
         f.write_str(match self.layout {
             OneNode => "one-node.",
             ThreeNodes => "three-nodes.",
+            Zones => "zones.",
+            ZonesWithKafka => "zones-with-kafka.",
+            ZonesWithPrevious => "zones-with-previous.",
         })?;
         match self.hiccup {
             Freeze(VictimData, length) => write!(f, "freeze-data-disk-{length:?}"),
@@ -166,7 +201,10 @@ impl fmt::Display for Cell {
             DistantReplica => f.write_str("distant-replica"),
             StalledProducers => f.write_str("stalled-producers"),
             Elections => f.write_str("elections"),
+            UnstalledElections => f.write_str("unstalled-elections"),
+            Reassignments => f.write_str("reassignments"),
             RollingRestarts => f.write_str("rolling-restarts"),
+            Kills => f.write_str("kills"),
         }
     }
 }

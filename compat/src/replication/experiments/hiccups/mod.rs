@@ -26,9 +26,11 @@ use self::injection::Injection;
 use self::matrix::{CELLS, Cell, Hiccup, Layout, SHORT_CELLS};
 use self::outcome::{Copies, Location, Outcome};
 use self::producers::{Delivery, FAST_LOAD, Producers, Record, STEADY_LOAD};
-use super::injector::{Injector, preferred_replicas};
+use super::delay::delay_all_links;
+use super::injector::{Injector, NODES, preferred_replicas};
 use super::{Experiment, bulk_load, partition_changes, spawn_with, value_name};
 use crate::case::CaseContext;
+use crate::external_tools::{Tool, previous_klamm};
 use crate::node::Implementation::{self, Kafka, Klamm};
 use crate::replication::cluster::ReplicatedCluster;
 use crate::{Options, topic};
@@ -36,6 +38,7 @@ use crate::{Options, topic};
 /// The time with steady load before and after the fault.
 const LOAD_BEFORE: Duration = Duration::from_secs(2);
 const LOAD_AFTER: Duration = Duration::from_secs(3);
+const ZONES_ONE_WAY_DELAY: Duration = Duration::from_millis(1);
 /// The time after which a missing record counts as lost, if no other record has arrived in the meantime.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
 
@@ -48,10 +51,19 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
         "record this case with --against kafka"
     );
     ensure!(!options.record || !options.short, "record this case without --short");
-    let cells = select(
+    let mut cells = select(
         context.short_or_full(&SHORT_CELLS[..], &CELLS),
         &options.experiments.cells,
     )?;
+    cells.retain(|cell| implementation == Klamm || cell.reference() == *cell);
+    for (layout, tool) in [
+        (Layout::ZonesWithKafka, Tool::ApacheKafka),
+        (Layout::ZonesWithPrevious, Tool::PreviousKlamm),
+    ] {
+        if cells.iter().any(|cell| cell.layout == layout) {
+            tool.install()?;
+        }
+    }
     let mut failed = Vec::new();
     for group in cells.chunk_by(|first, second| implementation == Kafka && first.layout == second.layout) {
         let names: Vec<String> = group.iter().map(Cell::to_string).collect();
@@ -80,12 +92,24 @@ pub(super) fn run_cells(
     let cells = select(&CELLS, names)?;
     let has_limit = implementation == Klamm && cells.iter().any(|cell| cell.hiccup == Hiccup::StalledProducers);
     let launcher: &[&str] = if has_limit { &memory_limit::LAUNCHER } else { &[] };
-    let implementations = vec![implementation; cells[0].layout.node_count()];
+    let layout = cells[0].layout;
+    let mut implementations = vec![implementation; layout.node_count()];
+    if layout == Layout::ZonesWithKafka {
+        implementations[2] = Kafka;
+    }
     let mut properties = bulk_load::PROPERTIES.to_vec();
-    if cells[0].layout == Layout::OneNode {
+    if layout == Layout::OneNode {
         properties.push(("min.insync.replicas", "1"));
     }
     let mut injector = Injector::start_nodes(directory, &implementations, launcher, &properties)?;
+    if layout == Layout::ZonesWithPrevious {
+        let node = injector.cluster.node_mut(NODES)?;
+        node.stop()?;
+        node.klamm_binary = previous_klamm::binary();
+        node.start()?;
+    }
+    let delay = || delay_all_links(&injector.network, ZONES_ONE_WAY_DELAY);
+    let _links = layout.has_zones().then(delay).transpose()?;
     let mut violations = Vec::new();
     for cell in cells {
         let start = Instant::now();
@@ -101,7 +125,7 @@ pub(super) fn run_cells(
         if options.record {
             recorded::write(cell, &summary)?;
         }
-        let broken = outcome.violations(&recorded::read(cell)?);
+        let broken = outcome.violations(&recorded::read(cell.reference())?);
         violations.extend(broken.iter().map(|violation| format!("    {cell}: {violation}")));
     }
     ensure!(violations.is_empty(), "{}", violations.join("\n"));
@@ -135,7 +159,7 @@ fn run_cell(injector: &mut Injector, cell: Cell, directory: &Path, is_short: boo
         injector.cluster.high_watermark(name, (*partition).into())?;
     }
     let metadata_start = partition_changes::end_offset(&mut injector.cluster)?;
-    let load = if cell.hiccup.is_planned() {
+    let load = if cell.hiccup.is_series() {
         FAST_LOAD
     } else {
         STEADY_LOAD
@@ -159,7 +183,7 @@ fn run_cell(injector: &mut Injector, cell: Cell, directory: &Path, is_short: boo
 /// Creates a topic `CELL.min-isr-N` for each minimum of the layout, and returns their partitions.
 fn create_topics(cluster: &ReplicatedCluster, cell: Cell) -> Result<Vec<(String, i32)>> {
     let mut replicas = preferred_replicas(cluster);
-    if cell.hiccup == Hiccup::Elections {
+    if matches!(cell.hiccup, Hiccup::Elections | Hiccup::Reassignments) {
         // With few partitions, a Java producer's five requests in flight contain several batches of each.
         replicas.truncate(2);
     }

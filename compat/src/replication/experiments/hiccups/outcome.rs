@@ -38,6 +38,8 @@ enum Anomaly {
     /// The client reported success, but the topic lacks the record.
     Lost,
     Duplicated,
+    /// A record that the client sent later is stored in an earlier batch. Only the layouts with zones count this.
+    Reordered,
 }
 
 impl Outcome {
@@ -118,8 +120,8 @@ impl Outcome {
     pub(super) fn violations(&self, kafka: &str) -> Vec<String> {
         let mut violations = [self.incident.violations.clone(), self.check_reaction()].concat();
         let in_kafka = parse_counts(kafka);
-        if self.cell.hiccup.is_planned() {
-            violations.extend(self.check_planned_changes(&in_kafka));
+        if self.cell.hiccup.is_series() {
+            violations.extend(self.check_series(&in_kafka));
         } else if self.has_leader_change() {
             let counts = self.count(|record, anomaly| !self.is_cost_of_failover(record, anomaly));
             violations.extend(describe("the leader change does not justify", &counts));
@@ -139,12 +141,6 @@ impl Outcome {
         let mut violations = Vec::new();
         if self.has_leader_change() && permitted < Reaction::ReplaceLeader {
             violations.push("a leader changed, although the fault does not justify it".to_owned());
-        }
-        let is_before_expiry = |change: &PartitionChange| {
-            change.is_leader_change && change.time < self.incident.period.start + SESSION_LEFT_MIN
-        };
-        if matches!(self.cell.hiccup, Hiccup::Pause(_)) && self.changes.iter().any(is_before_expiry) {
-            violations.push("a paused leader was replaced before its session could have expired".to_owned());
         }
         let mut removed = self.out_of_sync();
         if permitted >= Reaction::ShrinkIsr {
@@ -177,21 +173,24 @@ impl Outcome {
         (!blocked.is_empty()).then(|| format!("a partition acknowledged no record of {blocked:?} during the fault"))
     }
 
-    /// Checks that planned leader changes cost no more than in Apache Kafka.
-    fn check_planned_changes(&self, in_kafka: &Counts) -> Vec<String> {
-        let forbidden = self.count(|record, anomaly| match record.client.acks {
+    /// Checks that a series of leader changes costs no more than in Apache Kafka.
+    fn check_series(&self, in_kafka: &Counts) -> Vec<String> {
+        let is_forbidden = |record: &Record, anomaly| match record.client.acks {
             Acks::AllIdempotent => true,
-            Acks::All => anomaly != Anomaly::Duplicated,
+            Acks::All => matches!(anomaly, Anomaly::Failed | Anomaly::Lost),
             Acks::Leader | Acks::None => false,
-        });
-        let mut excessive =
-            self.count(|record, anomaly| record.client.acks == Acks::Leader && anomaly != Anomaly::Duplicated);
+        };
+        // While a follower is stopped, each partition can have an unanswered batch, where Kafka has one per connection.
+        let is_stalled = matches!(self.cell.hiccup, Hiccup::Elections | Hiccup::Reassignments);
+        let may_exceed = |anomaly| anomaly == Anomaly::Duplicated && (is_stalled || !self.cell.layout.has_zones());
+        let forbidden = self.count(is_forbidden);
+        let mut excessive = self.count(|record, anomaly| !is_forbidden(record, anomaly) && !may_exceed(anomaly));
         excessive.retain(|name, count| {
             let kafka_count = in_kafka.get(name).copied().unwrap_or_default();
             *count > TOLERATED_COUNT_MIN.max(KAFKA_COUNT_FACTOR * kafka_count)
         });
         let violations = [
-            describe("a planned leader change does not justify", &forbidden),
+            describe("a leader change does not justify", &forbidden),
             describe("Apache Kafka shows far fewer", &excessive),
             describe(
                 "several batches of one leader epoch are stored again",
@@ -222,34 +221,39 @@ impl Outcome {
 
     /// Returns whether a leader change may cause the anomaly.
     ///
-    /// A new leader can lack the `acks=1` records that the old one acknowledged before it learned of its replacement.
+    /// A new leader can lack the `acks=1` records that the old one acknowledged before it was killed.
     fn is_cost_of_failover(&self, record: &Record, anomaly: Anomaly) -> bool {
         let moves_partition =
             |change: &PartitionChange| change.is_leader_change && change.partition == record.partition;
         match (anomaly, record.client.acks) {
             (Anomaly::Failed, _) | (Anomaly::Lost, Acks::None) => true,
             (Anomaly::Lost, Acks::Leader) => {
-                let served_until = match self.cell.hiccup {
-                    Hiccup::FreezeAndKill => self.incident.period.start,
-                    _ => self.incident.period.end + RESUME_TIME_MAX,
-                };
-                record.sent_at < served_until && self.changes.iter().any(moves_partition)
+                record.sent_at < self.incident.period.start && self.changes.iter().any(moves_partition)
             }
             (Anomaly::Lost, Acks::All | Acks::AllIdempotent) => false,
-            (Anomaly::Duplicated, acks) => acks != Acks::AllIdempotent,
+            (Anomaly::Duplicated | Anomaly::Reordered, acks) => acks != Acks::AllIdempotent,
         }
     }
 
     /// Counts the anomalies that `is_counted` selects, and the errors of the bulk load.
     fn count(&self, is_counted: impl Fn(&Record, Anomaly) -> bool) -> Counts {
         let mut counts = Counts::new();
-        for record in &self.records {
+        // The first batch with a later record, by client and partition. Each client's records are in the order of sending.
+        let mut later_batches = BTreeMap::new();
+        for record in self.records.iter().rev() {
+            let later = later_batches
+                .entry((record.client.name, &record.topic, record.partition))
+                .or_insert(usize::MAX);
+            let batch = self.copies_of(record).first().map(|copy| copy.batch_index);
+            let is_reordered = self.cell.layout.has_zones() && batch.is_some_and(|batch| batch > *later);
+            *later = batch.unwrap_or(usize::MAX).min(*later);
             let is_acknowledged = matches!(record.delivery, Delivery::Acknowledged(_));
             let copies = self.copies_of(record).len();
             for (anomaly, name, occurs) in [
                 (Anomaly::Failed, "failed", !is_acknowledged),
                 (Anomaly::Lost, "lost", is_acknowledged && copies == 0),
                 (Anomaly::Duplicated, "duplicated", copies > 1),
+                (Anomaly::Reordered, "reordered", is_reordered),
             ] {
                 if occurs && is_counted(record, anomaly) {
                     let topic = record.topic.rsplit('.').next().unwrap_or_default();
@@ -295,15 +299,11 @@ fn describe(rule: &str, counts: &Counts) -> Option<String> {
 }
 
 const SEPARATOR: &str = "; ";
-/// The tolerated multiple of Apache Kafka's failed and lost `acks=1` records. These counts depend on the time that a leader needs
+/// The tolerated multiple of Apache Kafka's anomalies. These counts depend on the time that a leader needs
 /// to learn of its replacement, which varies with the machine's load.
 const KAFKA_COUNT_FACTOR: usize = 3;
 /// The tolerated count of an anomaly that is so rare that Apache Kafka's recorded run can lack it.
 const TOLERATED_COUNT_MIN: usize = 10;
-/// The time in which a resumed leader learns of its replacement.
-const RESUME_TIME_MAX: Duration = Duration::from_secs(1);
-/// The session timeout, less one heartbeat interval and the time to stop a process.
-const SESSION_LEFT_MIN: Duration = Duration::from_millis(6500);
 const KILL_TIME_MAX: Duration = Duration::from_secs(3);
 
 #[cfg(test)]
@@ -362,13 +362,14 @@ mod tests {
             ("pause-8s", None, "kafka-go", 11, 1, true),
             ("pause-8s", None, "kafka-go", 11, 0, false),
             ("pause-8s", None, "sarama", 11, 2, false),
-            ("pause-8s", failover, "kafka-go", 11, 0, true),
-            ("pause-8s", failover, "sarama", 11, 0, true),
-            ("pause-5s", failover, "java", 11, 1, false),
-            ("pause-8s", failover, "sarama", 11, 2, true),
-            ("pause-8s", failover, "librdkafka", 9, 0, false),
-            ("pause-8s", failover, "java", 11, 2, false),
-            ("pause-8s", Some((true, 2)), "java", 11, 1, false),
+            ("pause-8s", failover, "java", 11, 1, false),
+            ("freeze-and-kill", failover, "kafka-go", 11, 0, true),
+            ("freeze-and-kill", failover, "sarama", 9, 0, true),
+            ("freeze-and-kill", failover, "sarama", 11, 0, false),
+            ("freeze-and-kill", failover, "sarama", 11, 2, true),
+            ("freeze-and-kill", failover, "librdkafka", 9, 0, false),
+            ("freeze-and-kill", failover, "java", 11, 2, false),
+            ("freeze-and-kill", Some((true, 2)), "java", 11, 1, false),
             ("short-pauses", failover, "java", 11, 1, false),
             ("short-pauses", Some((false, VICTIM)), "java", 11, 1, true),
             ("distant-replica", Some((false, VICTIM)), "java", 11, 1, false),
@@ -386,6 +387,30 @@ mod tests {
                 expected,
                 "{cell} {change:?} {client} {sent_s} {copies}: {violations:?}"
             );
+        }
+    }
+
+    #[test]
+    fn an_idempotent_producer_must_keep_its_order_across_zones() {
+        for (second_batch, expected) in [(4, false), (5, true), (6, true)] {
+            let mut outcome = outcome("elections", Some((true, VICTIM)), "java", 11, 1);
+            outcome.cell.layout = super::super::matrix::Layout::Zones;
+            let key = "second".to_owned();
+            outcome.records.push(Record {
+                key: key.clone(),
+                ..outcome.records[0].clone()
+            });
+            for (key, batch_index) in [("key".to_owned(), 5), (key, second_batch)] {
+                let leader_epoch = 0;
+                outcome.copies.insert(
+                    key,
+                    vec![Location {
+                        leader_epoch,
+                        batch_index,
+                    }],
+                );
+            }
+            assert_eq!(outcome.violations(CLEAN).is_empty(), expected, "{second_batch}");
         }
     }
 
