@@ -13,6 +13,7 @@ mod codegen;
 mod command;
 mod compat;
 mod configuration;
+mod cost;
 mod dev;
 mod dist;
 mod fuzz;
@@ -60,6 +61,8 @@ enum Task {
     Compat(compat::Options),
     /// Generate docs/configuration.md from the tables of configuration keys
     Configuration,
+    /// Count the allocations, system calls and instructions per record, and compare them with the stored counts
+    Cost(cost::Options),
     /// Run `klamm dev` from the unoptimized build that the tests use
     Dev(dev::Options),
     /// Build the archive, Debian package, wheel, container image and Helm chart into target/dist
@@ -90,6 +93,7 @@ fn main() -> ExitCode {
         Task::Codegen(options) => codegen::run(&options),
         Task::Compat(options) => compat::run(&options),
         Task::Configuration => configuration::run(),
+        Task::Cost(options) => cost::run(&options),
         Task::Dev(options) => dev::run(&options),
         Task::Dist(options) => dist::run(&options),
         Task::Fuzz(options) => fuzz::run(&options),

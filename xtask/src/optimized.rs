@@ -11,6 +11,7 @@ use crate::{command, target, test};
 
 pub(crate) const NODE: &str = "klamm";
 pub(crate) const SIMULATOR: &str = "klamm-sim";
+pub(crate) const COST: &str = "klamm-cost";
 
 const BUILD_SIMULATOR: [&str; 5] = ["build", "--config", ".cargo/optimized.toml", "--bin", SIMULATOR];
 
@@ -23,11 +24,11 @@ pub(crate) fn start_build() -> Result<Background> {
 
 pub(crate) fn build() -> Result<()> {
     let mut cargo = command::cargo();
-    cargo.args(BUILD_SIMULATOR).args(["--bin", NODE]);
+    cargo.args(BUILD_SIMULATOR).args(["--bin", NODE, "--bin", COST]);
     command::execute(cargo.args(test::TEST_FEATURES))?;
     // Keep copies, because the next cargo command puts the unoptimized binaries back into `target/debug`.
     fs::create_dir_all(target().join("xtask"))?;
-    for name in [NODE, SIMULATOR] {
+    for name in [NODE, SIMULATOR, COST] {
         fs::copy(target().join("debug").join(name), path(name)).with_context(|| format!("cannot copy {name}"))?;
     }
     Ok(())

@@ -15,7 +15,7 @@ use clap::ValueEnum;
 pub(crate) use self::cases::{Against, SWAP_VERSIONS, VERSIONS};
 use self::cases::{Group, Scope, Selection};
 use crate::steps::Steps;
-use crate::{bench, command, compat, fuzz, lint, lock, optimized, sim, target, test};
+use crate::{bench, command, compat, cost, fuzz, lint, lock, optimized, sim, target, test};
 
 pub(crate) const README_TEST: &str = "documentation::every_command_works_as_written";
 
@@ -51,6 +51,7 @@ fn run_steps(steps: &mut Steps, scope: Scope<'_>, options: &Options) -> Result<(
     let node = &optimized::path(optimized::NODE);
     let selection = Selection { scope, node };
     steps.require("build the node", optimized::build)?;
+    steps.attempt("the cost per record", cost::check);
     let simulator = options.simulate.then(test::start_simulator).transpose()?;
     steps.require("build the compat harness", compat::build_harness)?;
     steps.require("install Apache Kafka, clients and tools", || selection.install())?;
