@@ -22,5 +22,6 @@ mod replication;
 mod requested_directories;
 mod restart;
 mod throttled_copies;
+mod unanswered_writes;
 mod writeback;
 mod wrong_leader;

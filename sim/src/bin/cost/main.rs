@@ -18,7 +18,7 @@ use self::load::{LOADS, Load};
 #[global_allocator]
 static ALLOCATOR: CountingAllocator = CountingAllocator;
 
-const STORED_PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/cost/counts.txt");
+const STORED_PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/costs.txt");
 
 #[derive(Parser)]
 #[command(name = "cargo xtask cost", about = "Count the work per record")]
