@@ -28,7 +28,11 @@ pub async fn check(world: &World, cluster: &Cluster, link: &mut Link, random: &S
     wait_for_full_isr(world, cluster).await;
     let name = format!("{STABLE}liveness");
     let wait_reason = WaitReason::new(world.verdict.clone());
-    let served = time::timeout(LIMIT, async {
+    // Like a follower, a consumer needs a round trip for each segment.
+    let is_long = |topic: &LiveTopic| (0..topic.partitions).any(|index| has_many_segments(cluster, &topic.name, index));
+    let has_long_log = world.topics.live_topics().iter().any(is_long);
+    let limit = if has_long_log { LIMIT * 2 } else { LIMIT };
+    let served = time::timeout(limit, async {
         wait_reason.set(format!("the creation of {name}"));
         while admin::create(world, link, random, &name).await != CreateOutcome::Exists {
             time::sleep(PAUSE).await;
@@ -57,7 +61,7 @@ pub async fn check(world: &World, cluster: &Cluster, link: &mut Link, random: &S
     if served.await.is_err() {
         let message = format!(
             "{} s after the faults stopped, still waiting for {}",
-            LIMIT.as_secs(),
+            limit.as_secs(),
             wait_reason.get()
         );
         return world.verdict.report("liveness", message);
@@ -68,10 +72,7 @@ pub async fn check(world: &World, cluster: &Cluster, link: &mut Link, random: &S
 /// Waits until every partition has a leader and a full ISR. The limit is extended only if a leader excludes a follower, or if a
 /// partition has very many segments. That also reduces the load, because a follower needs a round trip for each segment.
 async fn wait_for_full_isr(world: &World, cluster: &Cluster) {
-    let has_many_segments = |found: &OutOfSync| {
-        let mut nodes = cluster.nodes.iter();
-        nodes.any(|node| node.segments(&found.topic, found.partition).len() > MANY_SEGMENTS)
-    };
+    let is_long = |found: &OutOfSync| has_many_segments(cluster, &found.topic, found.partition);
     let started_ms = cluster.now_ms();
     if find_lasting_out_of_sync(cluster, IN_SYNC_LIMIT / 2).await.is_none() {
         return;
@@ -87,9 +88,9 @@ async fn wait_for_full_isr(world: &World, cluster: &Cluster) {
     let mut missing = find_lasting_out_of_sync(cluster, IN_SYNC_LIMIT / 2).await;
     if let Some(found) = missing
         .as_ref()
-        .filter(|found| had_exclusion || has_exclusion() || has_many_segments(found))
+        .filter(|found| had_exclusion || has_exclusion() || is_long(found))
     {
-        world.phase.reduce_load(has_many_segments(found));
+        world.phase.reduce_load(is_long(found));
         missing = find_lasting_out_of_sync(cluster, EXCLUSION_LIMIT).await;
         world.phase.reduce_load(false);
     }
@@ -98,6 +99,11 @@ async fn wait_for_full_isr(world: &World, cluster: &Cluster) {
         let message = format!("{seconds} s after the faults stopped, no leader or a partial ISR: {missing:?}");
         world.verdict.report("liveness", message);
     }
+}
+
+fn has_many_segments(cluster: &Cluster, topic: &str, partition: i32) -> bool {
+    let mut nodes = cluster.nodes.iter();
+    nodes.any(|node| node.segments(topic, partition).len() > MANY_SEGMENTS)
 }
 
 /// Returns a partition that is still out of sync after `limit`.
