@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::injection::Incident;
 use super::matrix::{Cell, Hiccup, Reaction};
-use super::producers::{Acks, Delivery, Record};
+use super::producers::{Acks, Delivery, FAST_LOAD, Record};
 use crate::replication::experiments::partition_changes::PartitionChange;
 
 pub(super) struct Outcome {
@@ -187,7 +187,13 @@ impl Outcome {
         let mut excessive = self.count(|record, anomaly| !is_forbidden(record, anomaly) && !may_exceed(anomaly));
         excessive.retain(|name, count| {
             let kafka_count = in_kafka.get(name).copied().unwrap_or_default();
-            *count > TOLERATED_COUNT_MIN.max(KAFKA_COUNT_FACTOR * kafka_count)
+            // A single leader change can reorder a client's whole backlog.
+            let tolerated_min = if name.ends_with(REORDERED) {
+                FAST_LOAD.pending_count_max
+            } else {
+                TOLERATED_COUNT_MIN
+            };
+            *count > tolerated_min.max(KAFKA_COUNT_FACTOR * kafka_count)
         });
         let violations = [
             describe("a leader change does not justify", &forbidden),
@@ -253,7 +259,7 @@ impl Outcome {
                 (Anomaly::Failed, "failed", !is_acknowledged),
                 (Anomaly::Lost, "lost", is_acknowledged && copies == 0),
                 (Anomaly::Duplicated, "duplicated", copies > 1),
-                (Anomaly::Reordered, "reordered", is_reordered),
+                (Anomaly::Reordered, REORDERED, is_reordered),
             ] {
                 if occurs && is_counted(record, anomaly) {
                     let topic = record.topic.rsplit('.').next().unwrap_or_default();
@@ -299,6 +305,7 @@ fn describe(rule: &str, counts: &Counts) -> Option<String> {
 }
 
 const SEPARATOR: &str = "; ";
+const REORDERED: &str = "reordered";
 /// The tolerated multiple of Apache Kafka's anomalies. These counts depend on the time that a leader needs
 /// to learn of its replacement, which varies with the machine's load.
 const KAFKA_COUNT_FACTOR: usize = 3;

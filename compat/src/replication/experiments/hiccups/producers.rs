@@ -60,7 +60,7 @@ pub(super) struct Load {
     send_interval: Duration,
     value_bytes: usize,
     /// A client receives no record while the one that was sent this many records earlier has no result.
-    pending_count_max: usize,
+    pub(super) pending_count_max: usize,
 }
 
 /// A client library with its settings.
