@@ -126,7 +126,12 @@ fn a_consumer_fetch_visits_no_idle_partition() {
 /// The Java 3.x consumer drops a partition while it buffers that partition's records.
 #[test]
 fn a_fetch_returns_early_after_its_session_dropped_a_partition_with_records() {
-    for (had_records, is_added_again, expected) in [(false, false, 0..=0), (true, true, 1..=1), (true, false, 2..=25)] {
+    for (had_records, is_added_again, min_bytes, expected) in [
+        (false, false, 1, 0..=0),
+        (true, true, 1, 1..=1),
+        (true, false, 1, 2..=25),
+        (true, false, 1000, 0..=0),
+    ] {
         with_node("", |node| async move {
             node.create_topic("t", 2).await;
             let topic_id = id(&node, "t");
@@ -137,6 +142,7 @@ fn a_fetch_returns_early_after_its_session_dropped_a_partition_with_records() {
             }
             let position = std::mem::take(&mut consumer.request.topics);
             consumer.request.max_wait_ms = 500;
+            consumer.request.min_bytes = min_bytes;
             consumer.request.forgotten_topics_data = vec![ForgottenTopic {
                 topic_id,
                 partitions: vec![0],

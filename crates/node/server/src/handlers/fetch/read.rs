@@ -93,7 +93,9 @@ pub(super) fn prepare(session: &Session<'_>, request: &FetchRequestRef<'_>) -> R
         max_bytes: size(max_bytes),
     };
     let max_wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
-    let session_wait_max = subscriber.as_ref().and_then(Subscriber::wait_max);
+    // A consumer that sets `fetch.min.bytes` wants few responses rather than early ones.
+    let wants_latency = |_: &Duration| request.min_bytes <= 1;
+    let session_wait_max = subscriber.as_ref().and_then(Subscriber::wait_max).filter(wants_latency);
     let mut fetch = Fetch {
         context,
         subscriber,
