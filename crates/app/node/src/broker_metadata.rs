@@ -114,16 +114,16 @@ async fn update_sockets_and_replicas(
     scope: Tasks,
 ) {
     loop {
-        let staged = tokio::select! {
+        let next = tokio::select! {
             biased;
             new = replicas.new_partitions() => {
                 subscribers.assignments.report(new.misplaced).await;
                 subscribers.coordinators.load_opened_partitions(&new.opened).await;
                 continue;
             }
-            staged = scope.next(&mut staged) => staged,
+            next = scope.next(&mut staged) => next,
         };
-        let Some(StagedUpdate { update, config }) = staged else {
+        let Some(StagedUpdate { update, config }) = next else {
             return;
         };
         let image = &update.published.image;
@@ -135,7 +135,10 @@ async fn update_sockets_and_replicas(
             replicas.set_node_config(config, image);
         }
         subscribers.sockets.set_client_quotas(&image.client_quotas).await;
-        replicas.finish_commits(&update.delta).await;
+        // With a backlog of updates, these waits would add up.
+        if staged.is_empty() {
+            replicas.finish_commits(&update.delta).await;
+        }
         let misplaced = replicas.apply_metadata(&update.delta, image);
         replicas.readiness().set_applied_offset(update.published.last_offset);
         subscribers.assignments.report(misplaced).await;

@@ -7,28 +7,26 @@ use klamm_io::sim::{self, NetBehavior};
 use klamm_io::time;
 use klamm_metadata::MetadataDelta;
 use klamm_replica::{Commit, PartitionError, StoredAhead};
-use klamm_types::ErrorCode;
 
 use crate::cluster::Cluster;
 use crate::fixture::topic_id;
 
 #[test]
 fn a_replaced_leader_acknowledges_the_records_whose_confirmation_is_in_flight() {
-    for (latency_ms, expected) in [(1, Commit::Done), (20, Commit::Lost(ErrorCode::NOT_LEADER_OR_FOLLOWER))] {
+    for (latency_ms, expected) in [(1, Commit::Done), (20, Commit::Waiting)] {
         sim::run(3, |simulation| async move {
             let latency = Duration::from_millis(latency_ms);
             simulation.net.set_behavior(NetBehavior {
                 latency: latency..=latency,
                 ..NetBehavior::default()
             });
-            let mut cluster = Cluster::new(&simulation, 3, "").await;
+            let cluster = Cluster::new(&simulation, 3, "").await;
             cluster.append_and_commit(1, &["a"]).await;
             let appended = cluster.append(1, &["b"]).unwrap();
             let mut delta = MetadataDelta::new(cluster.image.clone());
             delta.replay(&leader_and_isr(topic_id(1), 0, 2, &[1, 2, 3])).unwrap();
             cluster.brokers[&1].manager.finish_commits(&delta).await;
             assert!(matches!(cluster.append(1, &["c"]), Err(PartitionError::NotLeader)));
-            cluster.elect(2, &[1, 2, 3]).await;
             let partition = cluster.partition(1);
             let commit = partition.commit_of(appended.info.last_offset, appended.leader_epoch);
             assert_eq!(commit, expected);

@@ -80,15 +80,11 @@ impl<'a> From<&'a mut [u8]> for Submission<'a> {
 
 impl Partition {
     /// Returns whether the records up to `last_offset`, appended in `leader_epoch`, are committed. The epoch may have
-    /// increased since, provided that this broker remained the leader until the commit.
+    /// increased since, provided that this broker remained the leader.
     pub fn commit_of(&self, last_offset: Offset, leader_epoch: LeaderEpoch) -> Commit {
         let state = self.state.lock();
-        let resignation = state.resignation.as_ref();
         let leader = match state.check_led_since(leader_epoch) {
             Ok(leader) => leader,
-            Err(_) if resignation.is_some_and(|last| last.has_committed(last_offset, leader_epoch)) => {
-                return Commit::Done;
-            }
             Err(error) => return Commit::lost(&error),
         };
         if state.log.as_ref().is_none_or(|log| log.high_watermark() <= last_offset) {

@@ -6,7 +6,6 @@
 //!
 //! Long because all rules operate on one shared state, and their tests make up half of the file.
 
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use klamm_io::Monotonic;
@@ -154,10 +153,8 @@ impl Leader {
         (self.since..=self.epoch).contains(&epoch)
     }
 
-    /// Stops the appends, and returns the epochs of this leadership.
-    pub(super) fn resign(&mut self) -> RangeInclusive<LeaderEpoch> {
+    pub(super) fn resign(&mut self) {
         self.has_resigned = true;
-        self.since..=self.epoch
     }
 
     pub(super) fn has_resigned(&self) -> bool {

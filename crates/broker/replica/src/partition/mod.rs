@@ -141,7 +141,6 @@ impl Partition {
             writes: WriteQueue::default(),
             validator: None,
             role: Role::None,
-            resignation: None,
             partition_epoch: PartitionEpoch(-1),
             config,
             reported: None,

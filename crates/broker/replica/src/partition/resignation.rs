@@ -3,52 +3,37 @@
 //! The successor has such records, so an error would make a producer without idempotence store them twice. Waiting is safe,
 //! because the leader only acts as if the metadata had arrived later, except that it appends nothing more.
 
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_io::time;
-use klamm_types::{LeaderEpoch, Offset};
 
-use super::Partition;
-
-/// The records that were committed when this broker last resigned.
-#[derive(Debug)]
-pub(super) struct Resignation {
-    epochs: RangeInclusive<LeaderEpoch>,
-    high_watermark: Offset,
-}
-
-impl Resignation {
-    pub(super) fn has_committed(&self, last_offset: Offset, leader_epoch: LeaderEpoch) -> bool {
-        self.epochs.contains(&leader_epoch) && last_offset < self.high_watermark
-    }
-}
+use super::{Leader, Partition};
 
 /// Stops the appends to those partitions that this broker leads, and waits briefly for their commits. The caller must then
 /// change their roles.
 pub(crate) async fn resign(mut partitions: Vec<Arc<Partition>>) {
-    partitions.retain(|partition| record_resignation(partition));
+    partitions.retain(|partition| stop_appends(partition) && has_uncommitted_records(partition));
     let wait = async {
         while !partitions.is_empty() {
+            partitions.retain(|partition| has_uncommitted_records(partition));
+            // The last sleep lets the waiting requests see their commit.
             time::sleep(POLL_INTERVAL).await;
-            partitions.retain(|partition| record_resignation(partition));
         }
     };
     // A follower that already knows the new leader confirms nothing more.
     let _ = time::timeout(COMMIT_WAIT_MAX, wait).await;
 }
 
-/// Stops a leader's appends and records its resignation. Returns whether it has uncommitted records.
-fn record_resignation(partition: &Partition) -> bool {
+/// Returns whether this broker leads the partition.
+fn stop_appends(partition: &Partition) -> bool {
     let mut state = partition.state.lock();
-    let offsets = state.log().map(|log| (log.high_watermark(), log.log_end_offset()));
-    let (Ok((high_watermark, end)), Ok(leader)) = (offsets, state.role.leader_mut()) else {
-        return false;
-    };
-    let epochs = leader.resign();
-    state.resignation = Some(Box::new(Resignation { epochs, high_watermark }));
-    high_watermark < end
+    state.role.leader_mut().map(Leader::resign).is_ok()
+}
+
+fn has_uncommitted_records(partition: &Partition) -> bool {
+    let state = partition.state.lock();
+    state.log().is_ok_and(|log| log.high_watermark() < log.log_end_offset())
 }
 
 /// Two round trips between zones. All other metadata changes wait this long too.

@@ -11,7 +11,6 @@ use klamm_types::{LeaderEpoch, NodeId, Offset, PartitionEpoch, TopicPartition};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::log_slot::LogSlot;
-use super::resignation::Resignation;
 use super::work_queues::{Count, Tracking, Work};
 use super::write_queue::WriteQueue;
 use super::{Leader, PartitionConfig, PartitionError, ReadFrom, Role};
@@ -33,7 +32,6 @@ pub(super) struct ReplicaState {
     /// The validator for the current configuration, once a batch has needed it.
     pub(super) validator: Option<Arc<BatchValidator>>,
     pub(super) role: Role,
-    pub(super) resignation: Option<Box<Resignation>>,
     /// The partition epoch of the registration that the role is based on.
     pub(super) partition_epoch: PartitionEpoch,
     pub(super) config: PartitionConfig,

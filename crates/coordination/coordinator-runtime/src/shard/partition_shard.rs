@@ -465,13 +465,15 @@ impl<M: ShardMachine> PartitionShard<M> {
     }
 
     /// Rolls back a failed append. The failure of a transactional batch is not logged or counted, because the cause may
-    /// simply be a fenced producer.
+    /// simply be a fenced producer. Nor is a failure during an election.
     fn roll_back(&mut self, now: Now, failed: &FailedBatch) {
         let base_offset = failed.info.base_offset;
         if !failed.info.is_transactional {
-            tracing::warn!(coordinator = M::NAME, partition = %self.partition.name(), error = %failed.error,
-                "cannot append records to the coordinator's log");
-            self.settings.metrics.appends_failed.add(1);
+            if !matches!(*failed.error, PartitionError::NotLeader) {
+                tracing::warn!(coordinator = M::NAME, partition = %self.partition.name(), error = %failed.error,
+                    "cannot append records to the coordinator's log");
+                self.settings.metrics.appends_failed.add(1);
+            }
             self.not_before = Some(now.wall.plus_ms(RETRY_MS));
         }
         self.machine.roll_back_to(base_offset);
