@@ -23,7 +23,7 @@ fn encode(words: &str) -> Vec<u8> {
         if word == "m" {
             return frame::request(&MetadataRequest::default(), 1, id, None).unwrap();
         }
-        let partitions = word.as_bytes().chunks_exact(2).map(|name| {
+        let partitions = word.as_bytes().as_chunks::<2>().0.iter().map(|name| {
             let index = usize::from(name[1] - b'0');
             let mut batch = batches::keyless(Timestamp(1_700_000_000_000), b"value");
             if name[0] == b'i' {
