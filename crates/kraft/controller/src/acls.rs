@@ -95,7 +95,7 @@ impl Controller {
     }
 
     fn matching_acls(&self, filter: &AclFilter, removed: &mut BTreeSet<Uuid>) -> Vec<DeleteAclsMatchingAcl> {
-        let matching = self.image().acls.iter().filter(|(_, acl)| filter.matches(acl));
+        let matching = self.image().acls.matching(filter).into_iter();
         let matching = matching.map(|(id, acl)| {
             removed.insert(id);
             DeleteAclsMatchingAcl {

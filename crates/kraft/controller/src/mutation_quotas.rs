@@ -19,8 +19,6 @@ pub(crate) struct MutationQuotas {
     /// The time in which an empty token bucket refills completely, in milliseconds.
     span_ms: f64,
     buckets: BTreeMap<QuotaId, Bucket>,
-    /// The client quotas from which `limits` was built.
-    source: ClientQuotas,
     limits: QuotaLimits,
 }
 
@@ -54,7 +52,6 @@ impl MutationQuotas {
         Self {
             span_ms: f64::from(windows) * f64::from(window_seconds) * 1000.0,
             buckets: BTreeMap::new(),
-            source: ClientQuotas::new(),
             limits: QuotaLimits::default(),
         }
     }
@@ -68,11 +65,9 @@ impl MutationQuotas {
         quotas: &ClientQuotas,
         strict_from: i16,
     ) -> MutationQuota {
-        if !self.source.ptr_eq(quotas) {
-            self.source = quotas.clone();
-            self.limits = QuotaLimits::new(quotas, quota::CONTROLLER_MUTATION_RATE.name());
-        }
-        let found = self.limits.lookup(&context.user, &context.client_id);
+        self.limits.update(quotas);
+        let key = quota::CONTROLLER_MUTATION_RATE.name();
+        let found = self.limits.lookup(key, &context.user, &context.client_id);
         let found = found.filter(|_| !context.is_exempt_from_quotas);
         let limited = found.map(|(quota_id, per_second)| {
             let full = per_second * self.span_ms / 1000.0;

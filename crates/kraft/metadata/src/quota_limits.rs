@@ -2,15 +2,19 @@
 //!
 //! Clients without a more specific quota share the quota of their user, or else the quota of their client ID.
 
-use std::collections::BTreeMap;
+use imbl::OrdMap;
+use imbl::ordmap::DiffItem;
 
-use crate::{CLIENT_ID, ClientQuotas, USER};
+use crate::{CLIENT_ID, ClientQuotaEntity, ClientQuotas, USER};
 
-/// The limits of one kind of quota, such as `producer_byte_rate`.
+/// An index of the quotas of users and client IDs. Clones share structure.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct QuotaLimits {
-    users: ByName<UserLimits>,
-    clients: ByName<f64>,
+    /// The quotas that are indexed.
+    source: ClientQuotas,
+    by_user: ByName<Values>,
+    by_client: ByName<Values>,
+    by_user_and_client: ByName<ByName<Values>>,
 }
 
 /// The group of clients whose combined usage counts against one limit.
@@ -22,82 +26,97 @@ pub struct QuotaId {
     pub client_id: String,
 }
 
-#[derive(Clone, Debug, Default, PartialEq)]
-struct UserLimits {
-    user_limit: Option<f64>,
-    clients: ByName<f64>,
-}
+/// The limits of one entity, by the name of the quota.
+type Values = OrdMap<String, f64>;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 struct ByName<T> {
-    by_name: BTreeMap<String, T>,
+    by_name: OrdMap<String, T>,
     default: Option<T>,
 }
 
 impl QuotaLimits {
-    /// Collects the limits of the quota named `key`.
-    pub fn new(quotas: &ClientQuotas, key: &str) -> Self {
-        let mut limits = Self::default();
-        for (entity, quotas) in quotas {
-            // Zero is not a valid quota, and would cause a division by zero.
-            let Some(limit) = quotas.get(key).copied().filter(|limit| *limit > 0.0) else {
-                continue;
-            };
-            match (entity.name_of_type(USER), entity.name_of_type(CLIENT_ID)) {
-                (Some(user), None) => limits.users.entry_mut(user).user_limit = Some(limit),
-                (Some(user), Some(client)) => *limits.users.entry_mut(user).clients.entry_mut(client) = limit,
-                (None, Some(client)) => *limits.clients.entry_mut(client) = limit,
-                (None, None) => {}
+    /// Returns whether this is the index of `quotas`, in constant time.
+    pub fn is_current(&self, quotas: &ClientQuotas) -> bool {
+        self.source.ptr_eq(quotas)
+    }
+
+    /// Makes this the index of `quotas`, in time proportional to the changes.
+    pub fn update(&mut self, quotas: &ClientQuotas) {
+        let previous = std::mem::replace(&mut self.source, quotas.clone());
+        for change in previous.diff(quotas) {
+            match change {
+                DiffItem::Add(entity, values)
+                | DiffItem::Update {
+                    new: (entity, values), ..
+                } => {
+                    self.set(entity, Some(values.clone()));
+                }
+                DiffItem::Remove(entity, _) => self.set(entity, None),
             }
         }
-        limits
     }
 
-    pub fn is_empty(&self) -> bool {
-        *self == Self::default()
-    }
-
-    /// Returns the group of clients that shares a quota with this client, and the limit of that quota. Returns `None` if no
-    /// quota applies.
-    pub fn lookup(&self, user: &str, client_id: &str) -> Option<(QuotaId, f64)> {
-        let quota_id = |user: &str, client_id: &str| QuotaId {
-            user: user.to_owned(),
-            client_id: client_id.to_owned(),
+    /// Returns the group of clients that shares the quota named `key` with this client, and the limit of that quota. Returns
+    /// `None` if no quota applies.
+    pub fn lookup(&self, key: &str, user: &str, client_id: &str) -> Option<(QuotaId, f64)> {
+        // Zero is not a valid quota, and would cause a division by zero.
+        let limit = |values: &Values| values.get(key).copied().filter(|limit| *limit > 0.0);
+        let of_client = |clients: &ByName<Values>| {
+            [Some(client_id), None]
+                .into_iter()
+                .find_map(|name| limit(clients.get(name)?))
         };
-        let candidates = [self.users.by_name.get(user), self.users.default.as_ref()];
-        for user_limits in candidates.into_iter().flatten() {
-            if let Some(limit) = user_limits.clients.find(client_id) {
-                return Some((quota_id(user, client_id), *limit));
+        let shared_by = |user: &str, client_id: &str, limit| {
+            let (user, client_id) = (user.to_owned(), client_id.to_owned());
+            (QuotaId { user, client_id }, limit)
+        };
+        for name in [Some(user), None] {
+            if let Some(limit) = self.by_user_and_client.get(name).and_then(of_client) {
+                return Some(shared_by(user, client_id, limit));
             }
-            if let Some(limit) = user_limits.user_limit {
-                return Some((quota_id(user, ""), limit));
+            if let Some(limit) = self.by_user.get(name).and_then(limit) {
+                return Some(shared_by(user, "", limit));
             }
         }
-        let limit = self.clients.find(client_id)?;
-        Some((quota_id("", client_id), *limit))
+        of_client(&self.by_client).map(|limit| shared_by("", client_id, limit))
+    }
+
+    fn set(&mut self, entity: &ClientQuotaEntity, values: Option<Values>) {
+        match (entity.name_of_type(USER), entity.name_of_type(CLIENT_ID)) {
+            (Some(user), None) => self.by_user.set(user, values),
+            (None, Some(client)) => self.by_client.set(client, values),
+            (Some(user), Some(client)) => {
+                let mut clients = self.by_user_and_client.get(user).cloned().unwrap_or_default();
+                clients.set(client, values);
+                let is_used = clients.default.is_some() || !clients.by_name.is_empty();
+                self.by_user_and_client.set(user, is_used.then_some(clients));
+            }
+            (None, None) => {}
+        }
     }
 }
 
-impl<T: Default> ByName<T> {
-    /// Returns the entry for `name`, or the default entry for `None`, inserting it if necessary.
-    fn entry_mut(&mut self, name: Option<&str>) -> &mut T {
-        match name {
-            Some(name) => self.by_name.entry(name.to_owned()).or_default(),
-            None => self.default.get_or_insert_default(),
-        }
+/// The name `None` stands for the default entity.
+impl<T: Clone> ByName<T> {
+    fn get(&self, name: Option<&str>) -> Option<&T> {
+        name.map_or(self.default.as_ref(), |name| self.by_name.get(name))
     }
-}
 
-impl<T> ByName<T> {
-    fn find(&self, name: &str) -> Option<&T> {
-        self.by_name.get(name).or(self.default.as_ref())
+    fn set(&mut self, name: Option<&str>, value: Option<T>) {
+        match (name, value) {
+            (Some(name), Some(value)) => drop(self.by_name.insert(name.to_owned(), value)),
+            (Some(name), None) => drop(self.by_name.remove(name)),
+            (None, value) => self.default = value,
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ClientQuotaEntity;
+
+    const KEY: &str = "producer_byte_rate";
 
     #[test]
     fn the_most_specific_entity_wins() {
@@ -116,23 +135,32 @@ mod tests {
         let shared_by = ["u/c", "u/c", "u/", "u/c", "u/c", "u/", "/c", "/c"];
         let entity_name = |name: &str| (name != "*").then(|| name.to_owned());
         let mut quotas = ClientQuotas::new();
+        let mut limits = QuotaLimits::default();
         for rank in (1..=entities.len()).rev() {
             let (user, client) = entities[rank - 1];
             let parts = [(CLIENT_ID, client), (USER, user)];
             let parts = parts.into_iter().filter(|(_, name)| !name.is_empty());
             let entity = ClientQuotaEntity(parts.map(|(kind, name)| (kind.to_owned(), entity_name(name))).collect());
-            let limit = [("producer_byte_rate".to_owned(), rank as f64)];
+            let limit = [(KEY.to_owned(), rank as f64)];
             quotas.insert(entity, limit.into_iter().collect());
 
-            let limits = QuotaLimits::new(&quotas, "producer_byte_rate");
-            let (quota_id, limit) = limits.lookup("u", "c").unwrap();
+            limits.update(&quotas);
+            let (quota_id, limit) = limits.lookup(KEY, "u", "c").unwrap();
             let quota_id = format!("{}/{}", quota_id.user, quota_id.client_id);
             assert_eq!((quota_id.as_str(), limit), (shared_by[rank - 1], rank as f64));
-            assert!(QuotaLimits::new(&quotas, "consumer_byte_rate").is_empty());
+            assert_eq!(limits.lookup("consumer_byte_rate", "u", "c"), None);
         }
-        let limits = QuotaLimits::new(&quotas, "producer_byte_rate");
-        assert_eq!(limits.lookup("u", "d").map(|(_, limit)| limit), Some(2.0));
-        assert_eq!(limits.lookup("v", "c").map(|(_, limit)| limit), Some(4.0));
-        assert_eq!(limits.lookup("v", "d").map(|(_, limit)| limit), Some(5.0));
+        assert_eq!(limits.lookup(KEY, "u", "d").map(|(_, limit)| limit), Some(2.0));
+        assert_eq!(limits.lookup(KEY, "v", "c").map(|(_, limit)| limit), Some(4.0));
+        assert_eq!(limits.lookup(KEY, "v", "d").map(|(_, limit)| limit), Some(5.0));
+
+        // Removals leave nothing behind.
+        for entity in quotas.clone().keys() {
+            quotas.remove(entity);
+            limits.update(&quotas);
+            let mut rebuilt = QuotaLimits::default();
+            rebuilt.update(&quotas);
+            assert_eq!(limits, rebuilt);
+        }
     }
 }

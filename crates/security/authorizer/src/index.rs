@@ -216,41 +216,28 @@ impl Patterns {
     }
 
     /// Returns whether the operation may be allowed for some resource name (`Authorizer.authorizeByResourceType`).
-    /// Implied operations are not considered here.
-    pub(crate) fn allows_any(&self, subject: &Subject<'_>, operation: Operation) -> bool {
+    /// Implied operations are not considered here. `names` must include the names of all patterns that allow it.
+    pub(crate) fn allows_any<'n>(
+        &self,
+        subject: &Subject<'_>,
+        operation: Operation,
+        mut names: impl Iterator<Item = &'n str>,
+    ) -> bool {
         let requested = denied_by(operation);
         let keys = subject_keys(subject);
-        let denies = |pattern: &Arc<Pattern>| {
-            pattern
-                .matching_grants(&keys)
-                .any(|grant| grant.denied & requested != 0)
+        let decide = |pattern: &Pattern| {
+            let grants = || pattern.matching_grants(&keys);
+            let is_denied = grants().any(|grant| grant.denied & requested != 0);
+            (is_denied || grants().any(|grant| grant.allowed & requested != 0)).then_some(!is_denied)
         };
-        let allows = |pattern: &Arc<Pattern>| {
-            pattern
-                .matching_grants(&keys)
-                .any(|grant| grant.allowed & requested != 0)
+        // The shortest prefix decides, because a deny ACL applies to every name that starts with it.
+        let is_allowed = |name| {
+            let mut decision = None;
+            self.for_each_matching(name, |_, pattern| decision = decision.or_else(|| decide(pattern)));
+            decision == Some(true)
         };
-        if let Some(wildcard) = self.wildcard() {
-            if denies(wildcard) {
-                return false;
-            }
-            if allows(wildcard) {
-                return true;
-            }
-        }
-        let mut nodes = vec![&self.root];
-        while let Some(node) = nodes.pop() {
-            // Skip the subtree if a deny ACL matches this prefix, because the ACL applies to every name in the subtree.
-            if node.prefixed.as_ref().is_some_and(denies) {
-                continue;
-            }
-            let is_allowed = |literal: &Arc<Pattern>| allows(literal) && !denies(literal);
-            if node.prefixed.as_ref().is_some_and(allows) || node.literal.as_ref().is_some_and(is_allowed) {
-                return true;
-            }
-            nodes.extend(node.children.iter().map(|(_, child)| child.as_ref()));
-        }
-        false
+        let of_wildcard = self.wildcard().and_then(|wildcard| decide(wildcard));
+        of_wildcard.unwrap_or_else(|| names.any(is_allowed))
     }
 
     /// Visits the patterns that match `name`: the wildcard, then its prefixes from shortest to longest, then the

@@ -2,7 +2,8 @@
 //! model and an index rebuilt from the remaining ACLs must return the same result and rule for every check.
 
 use klamm_authorizer::{
-    Acl, Acls, Authorizer, Operation, PatternType, PermissionType, ResourceType, Subject, WILDCARD, WILDCARD_PRINCIPAL,
+    Acl, AclFilter, Acls, Authorizer, Operation, PatternType, PermissionType, ResourceType, Subject, WILDCARD,
+    WILDCARD_PRINCIPAL,
 };
 use klamm_types::Uuid;
 use proptest::prelude::*;
@@ -150,6 +151,17 @@ proptest! {
         listed.sort();
         listed.dedup();
         prop_assert_eq!(acls.in_order().cloned().collect::<Vec<_>>(), listed.clone());
+        for acl in &listed {
+            let (name, principal) = (Some(acl.resource_name.clone()), Some(acl.principal.clone()));
+            for (resource_name, principal) in [(name.clone(), None), (None, principal.clone()), (name, principal)] {
+                for pattern_type in [PatternType::ANY, PatternType::MATCH, acl.pattern_type] {
+                    let (resource_name, principal) = (resource_name.clone(), principal.clone());
+                    let filter = AclFilter { resource_name, principal, pattern_type, ..AclFilter::ANY };
+                    let scanned: Vec<_> = acls.iter().filter(|(_, acl)| filter.matches(acl)).collect();
+                    prop_assert_eq!(acls.matching(&filter), scanned);
+                }
+            }
+        }
 
         let strict = Authorizer::default();
         let lenient = Authorizer::new("", true).unwrap();

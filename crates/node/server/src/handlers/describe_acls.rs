@@ -57,7 +57,9 @@ fn describe(authorization: Option<&Authorization>, acls: &Acls, request: Describ
         operation: Operation(request.operation),
         permission_type: PermissionType(request.permission_type),
     };
-    let matching: Vec<&Acl> = acls.in_order().filter(|acl| filter.matches(acl)).collect();
+    let mut matching: Vec<&Acl> = acls.matching(&filter).into_iter().map(|(_, acl)| acl).collect();
+    matching.sort_unstable();
+    matching.dedup();
     let by_pattern = matching.chunk_by(|a, b| pattern(a) == pattern(b));
     DescribeAclsResponse {
         resources: by_pattern.filter_map(resource).collect(),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use klamm_config::keys::quota;
 use klamm_io::Monotonic;
-use klamm_metadata::{ClientQuotas, IP};
+use klamm_metadata::{ClientQuotaEntity, ClientQuotas, IP, USER};
 
 use super::connection_rate::ConnectionRate;
 use super::eviction::lightest_quarter;
@@ -35,7 +35,9 @@ impl AddressRates {
         self.applied = quotas.clone();
         (self.default_max, self.max) = (None, BTreeMap::new());
         let mut hosts = Vec::new();
-        for (entity, quotas) in quotas {
+        // The entities are sorted by type, and `ip` is never combined with another one.
+        let first = |entity_type: &str| ClientQuotaEntity(vec![(entity_type.to_owned(), None)]);
+        for (entity, quotas) in quotas.range(first(IP)..first(USER)) {
             let limit = quotas.get(quota::CONNECTION_CREATION_RATE.name());
             let (Some(ip), Some(limit)) = (entity.name_of_type(IP), limit) else {
                 continue;

@@ -14,7 +14,7 @@ use klamm_config::{NodeConfig, keys};
 use klamm_io::metrics::{Collect, Sample};
 use klamm_io::sharding::{CachePadded, ShardedMap, Striped};
 use klamm_io::{Clock, Io, Monotonic, Samples};
-use klamm_metadata::{ClientQuotas, QuotaId, QuotaLimits};
+use klamm_metadata::{QuotaId, QuotaLimits};
 use klamm_quorum::MetadataCache;
 use parking_lot::Mutex;
 
@@ -49,19 +49,11 @@ pub(crate) struct ClientQuotaManager {
     bursts: Bursts,
     /// Maximum throttle time for the request quota: one window, as in Kafka.
     request_throttle_max: Duration,
-    limits: ArcSwap<Limits>,
+    limits: ArcSwap<QuotaLimits>,
     /// The entities of each quota kind, indexed by [`QuotaKind`].
     holders: [Holders; CONFIG_NAMES.len()],
     /// The [`Monotonic`] time at which idle entities were last removed.
     swept_at: AtomicU64,
-}
-
-#[derive(Debug, Default)]
-struct Limits {
-    /// The quotas from which the limits were derived.
-    source: ClientQuotas,
-    /// The limits of each quota kind, indexed by [`QuotaKind`].
-    kinds: [QuotaLimits; CONFIG_NAMES.len()],
 }
 
 /// The usage of each entity for one quota kind.
@@ -94,7 +86,7 @@ impl ClientQuotaManager {
             inter_broker_listener: config.listeners().inter_broker().0.to_owned(),
             bursts: Bursts::new(config.get(keys::QUOTA_WINDOW_NUM), window_seconds),
             request_throttle_max: Duration::from_secs(u64::try_from(window_seconds).unwrap_or(1)),
-            limits: ArcSwap::from_pointee(Limits::default()),
+            limits: ArcSwap::default(),
             holders: Default::default(),
             swept_at: AtomicU64::new(0),
         });
@@ -202,16 +194,16 @@ impl ClientQuotaManager {
         let limits = self.limits.load();
         let published = self.metadata.load();
         let quotas = &published.image.client_quotas;
-        if limits.source.ptr_eq(quotas) {
-            return limits.kinds[kind as usize].lookup(user, client_id);
+        let key = CONFIG_NAMES[kind as usize];
+        if limits.is_current(quotas) {
+            return limits.lookup(key, user, client_id);
         }
-        let limits = Arc::new(Limits {
-            source: quotas.clone(),
-            kinds: CONFIG_NAMES.map(|key| QuotaLimits::new(quotas, key)),
-        });
-        // If this replaces the newer limits of another thread, the next request derives them again.
-        self.limits.store(limits.clone());
-        limits.kinds[kind as usize].lookup(user, client_id)
+        let mut limits = QuotaLimits::clone(&limits);
+        limits.update(quotas);
+        let found = limits.lookup(key, user, client_id);
+        // If this replaces the newer limits of another thread, the next request updates them again.
+        self.limits.store(Arc::new(limits));
+        found
     }
 
     /// Removes idle clients, whose state is equivalent to that of a new client.
