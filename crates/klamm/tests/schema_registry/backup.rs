@@ -67,6 +67,33 @@ fn an_import_restores_the_registry_and_resumes_after_an_interruption() {
 }
 
 #[test]
+fn overlapping_changes_keep_the_order_of_each_subject() {
+    let versions = (0..120).map(|number| {
+        let (subject, version) = (format!("subject-{:02}", number / 3), number % 3 + 1);
+        // Several subjects share each ID.
+        json!({"subject": subject, "version": version, "id": number % 9 + 1, "schema": item(number % 9)})
+    });
+    let backup = json!({"version": 1, "schemas": {"versions": Vec::from_iter(versions)}});
+    let target = RegistryNode::start("");
+    import(&target, &backup, "--only schemas", true, "schemas: 120 applied");
+    import(&target, &backup, "--only schemas", true, "schemas: 0 applied");
+    assert_eq!(target.api.get("/subjects/subject-38/versions/latest").1["id"], 9);
+    assert_eq!(target.api.get("/mode/subject-38").0, 404);
+
+    // Other registries store one ID in several layouts. The first one must be registered first.
+    let versions = [
+        ("a", 1, 20, item(20)),
+        ("a", 2, 21, item(21)),
+        ("b", 1, 21, item(21).replace(',', ", ")),
+    ];
+    let versions = versions.map(
+        |(subject, version, id, schema)| json!({"subject": subject, "version": version, "id": id, "schema": schema}),
+    );
+    let backup = json!({"version": 1, "schemas": {"versions": versions}});
+    import(&target, &backup, "--only schemas", true, "schemas: 3 applied");
+}
+
+#[test]
 fn every_stored_version_is_exported() {
     let source = RegistryNode::start("");
     source

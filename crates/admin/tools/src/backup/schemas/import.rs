@@ -2,9 +2,12 @@
 //!
 //! The order makes an interrupted import repeatable: IDs, versions, configs and then modes, because an alias redirects
 //! registrations and a read-only mode rejects all other changes. For the same reason, the first failure stops the import.
+//! Changes to different subjects overlap, because Klamm's registry delays each response by a few milliseconds.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
+use futures_util::stream::{self, StreamExt};
 use klamm_client::Admin;
 use klamm_registry::{Mode, ReservedId, SchemaValue};
 use klamm_registry_client::{ErrorKind, Method, RegistryError, encode_subject};
@@ -145,15 +148,39 @@ impl<'a> SchemaImport<'a> {
 
     /// Applies the changes to versions. `remaining` is the number of those that were not completed.
     async fn import_versions(&self, remaining: &mut usize, journal: &mut Journal<'_, '_>) -> Outcome {
-        for subject in self.plan.subjects.keys() {
-            self.set_mode(subject, Some(Mode::Import)).await?;
-        }
-        for (change, value) in &self.plan.versions {
-            let description = self.change_version(*change, value).await?;
-            *remaining -= 1;
-            journal.record(Schemas, &description, Ok(()))?;
+        let subjects = self.plan.subjects.keys();
+        self.set_modes(subjects.map(|subject| (*subject, Some(Mode::Import))))
+            .await?;
+        for round in divide_into_rounds(&self.plan.versions) {
+            let changes = round.iter().map(|(change, value)| self.change_version(*change, value));
+            let record = |description: String| {
+                *remaining -= 1;
+                Ok(journal.record(Schemas, &description, Ok(()))?)
+            };
+            self.run_concurrently(changes, record).await?;
         }
         Ok(())
+    }
+
+    /// Passes the results to `record` in order. After a failure, it starts no request, and waits for those in flight.
+    async fn run_concurrently<T>(
+        &self,
+        requests: impl Iterator<Item = impl Future<Output = Result<T, Failure>>>,
+        mut record: impl FnMut(T) -> Outcome,
+    ) -> Outcome {
+        let requests_max = if self.registry.is_klamm {
+            CONCURRENT_REQUESTS_MAX
+        } else {
+            1
+        };
+        let has_failed = Cell::new(false);
+        let mut results = stream::iter(requests.take_while(|_| !has_failed.get())).buffered(requests_max);
+        let mut outcome = Ok(());
+        while let Some(result) = results.next().await {
+            outcome = outcome.and(result.and_then(&mut record));
+            has_failed.set(outcome.is_err());
+        }
+        outcome
     }
 
     /// Applies one change, and returns its description.
@@ -200,10 +227,12 @@ impl<'a> SchemaImport<'a> {
                 subjects.remove(value.subject.as_str());
             }
         }
-        for (subject, mode) in subjects {
-            self.set_mode(subject, mode).await?;
-        }
-        Ok(())
+        self.set_modes(subjects.into_iter()).await
+    }
+
+    async fn set_modes(&self, modes: impl Iterator<Item = (&str, Option<Mode>)>) -> Outcome {
+        let changes = modes.map(|(subject, mode)| self.set_mode(subject, mode));
+        self.run_concurrently(changes, Ok).await
     }
 
     async fn set_mode(&self, scope: &str, mode: Option<Mode>) -> Outcome {
@@ -233,9 +262,37 @@ impl<'a> SchemaImport<'a> {
     }
 }
 
+/// Groups the changes into rounds whose members are independent. The changes of a subject keep their order, and so do the
+/// different texts of one ID. No change overtakes a deletion or a version with references, or is overtaken by one.
+fn divide_into_rounds<'a>(changes: &[(VersionChange, &'a SchemaValue)]) -> Vec<Vec<(VersionChange, &'a SchemaValue)>> {
+    let is_independent = |(change, value): &(VersionChange, &SchemaValue)| {
+        *change != VersionChange::SoftDelete && value.references.is_empty()
+    };
+    let mut rounds: Vec<Vec<_>> = Vec::new();
+    for independent in changes.chunk_by(|first, second| is_independent(first) && is_independent(second)) {
+        let first_round = rounds.len();
+        let mut next_rounds = BTreeMap::new();
+        // The latest text of each ID, and the rounds that it has used.
+        let mut texts = BTreeMap::new();
+        for &(change, value) in independent {
+            let (text, used) = texts.entry(id_of(value)).or_insert((&value.schema, 0..0));
+            if std::mem::replace(text, &value.schema) != &value.schema {
+                used.start = used.end;
+            }
+            let next_round = next_rounds.entry(value.subject.as_str()).or_insert(first_round);
+            let round = used.start.max(*next_round);
+            (*next_round, used.end) = (round + 1, used.end.max(round + 1));
+            rounds.resize_with(rounds.len().max(round + 1), Vec::new);
+            rounds[round].push((change, value));
+        }
+    }
+    rounds
+}
+
 fn cannot(change: &str) -> impl FnOnce(RegistryError) -> Failure {
     move |error| failure!("cannot {change}: {error}")
 }
 
 const UNSUPPORTED: &str = "the registry does not support it";
+const CONCURRENT_REQUESTS_MAX: usize = 16;
 const IDS_PER_REQUEST_MAX: usize = 500;
