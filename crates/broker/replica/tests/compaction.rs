@@ -289,3 +289,63 @@ fn the_number_of_cleaners_changes_at_run_time() {
         }
     });
 }
+
+/// Returns whether `work` replaces more than `count` checkpoint files whose name contains `name`.
+async fn exceeds_checkpoints(
+    broker: &mut TestBroker,
+    name: &str,
+    count: u64,
+    work: impl AsyncFnOnce(&mut TestBroker),
+) -> bool {
+    broker.inject(
+        sim::Fault::once(sim::DiskOp::Rename, sim::FaultKind::NoSpace)
+            .on_path(name)
+            .after(count),
+    );
+    work(broker).await;
+    broker.disk().faults() == 0
+}
+
+#[test]
+fn the_rounds_of_many_logs_share_one_checkpoint_of_the_recovery_points() {
+    sim::run(1, |simulation| async move {
+        let mut broker = TestBroker::with_properties(&simulation, 1, PROPERTIES);
+        broker.create_topic("orders", topic_id(1), 40).await;
+        broker.set_config("internal.segment.bytes", "1000").await;
+        for partition in (0..40).cycle().take(40 * 30) {
+            let batch = batches::keyed(NOW, b"key", b"0");
+            broker.append_batch("orders", partition, batch).unwrap();
+        }
+        let compact = async |broker: &mut TestBroker| {
+            broker.set_config("cleanup.policy", "compact").await;
+            time::sleep(Duration::from_secs(5)).await;
+        };
+        assert!(!exceeds_checkpoints(&mut broker, "recovery-point-offset-checkpoint", 4, compact).await);
+        let cleaned = broker.disk().read(&directory(0).join("cleaner-offset-checkpoint"));
+        assert_eq!(
+            String::from_utf8(cleaned.unwrap()).unwrap().matches("orders").count(),
+            40
+        );
+    });
+}
+
+#[test]
+fn concurrent_deletions_share_their_checkpoints() {
+    sim::run(1, |simulation| async move {
+        let mut broker = TestBroker::new(&simulation, 1);
+        for number in 1..=40 {
+            let name = format!("orders-{number}");
+            broker.create_topic(&name, topic_id(number), 1).await;
+            broker.append(&name, 0, &["0"]).unwrap();
+        }
+        let delete = async |broker: &mut TestBroker| {
+            for number in 1..=40 {
+                broker.apply_without_waiting(&[remove_topic_record(topic_id(number))]);
+            }
+            time::sleep(Duration::from_secs(1)).await;
+        };
+        assert!(!exceeds_checkpoints(&mut broker, "replication-offset-checkpoint", 4, delete).await);
+        let entries = broker.disk().read(&directory(0).join("replication-offset-checkpoint"));
+        assert_eq!(entries.unwrap(), b"0\n0\n");
+    });
+}

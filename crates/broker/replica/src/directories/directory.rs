@@ -4,12 +4,10 @@
 //! error.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::BuildHasher;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use foldhash::quality::FixedState;
 use klamm_healing::DiskSample;
 use klamm_io::Disk;
 use klamm_log::{
@@ -33,14 +31,16 @@ pub struct Directory {
     id: Uuid,
     failure: Mutex<Option<String>>,
     found: Mutex<StartupState>,
-    /// The hash of each checkpoint's last written content. A checkpoint whose last write failed has no entry.
-    checkpointed: Mutex<BTreeMap<&'static str, u64>>,
+    checkpointed: Mutex<WrittenCheckpoints>,
     /// Whether a log could not be closed, for example for lack of disk space or file descriptors. The next startup must
     /// recover that log.
     has_unclosed: AtomicBool,
     /// Whether the clean-shutdown marker has been removed.
     is_marker_removed: Mutex<bool>,
 }
+
+/// The sorted entries of each checkpoint file, by its name. A checkpoint whose last write failed is absent.
+type WrittenCheckpoints = BTreeMap<&'static str, Box<[(TopicPartition, Offset)]>>;
 
 /// The partition directories and checkpoint entries found at startup whose logs are not open yet.
 #[derive(Debug, Default)]
@@ -256,7 +256,6 @@ impl Directory {
         if self.must_keep_checkpoints() {
             return Ok(false);
         }
-        let hash = FixedState::default().hash_one(offsets);
         // On a slow disk, do not wait for the lock: a thread that is removing checkpoint entries may hold it while blocked
         // on I/O.
         let checkpointed = if self.is_stalled() {
@@ -267,7 +266,13 @@ impl Directory {
         let Some(mut checkpointed) = checkpointed else {
             return Ok(false);
         };
-        if checkpointed.get(checkpoint.file_name()) != Some(&hash) {
+        let written = checkpointed.get(checkpoint.file_name());
+        if !written.is_some_and(|written| {
+            written
+                .iter()
+                .map(|(name, offset)| (name, *offset))
+                .eq(offsets.iter().copied())
+        }) {
             checkpointed.remove(checkpoint.file_name());
             if !self.is_responsive() {
                 return Ok(false);
@@ -275,9 +280,20 @@ impl Directory {
             let entries = offsets.iter().map(|(partition, offset)| (*partition, offset));
             let write = || self.log_dir.write_checkpoint(checkpoint, entries);
             self.disk_guard.health().track_sync(write)?;
-            checkpointed.insert(checkpoint.file_name(), hash);
+            let entries = offsets
+                .iter()
+                .map(|(partition, offset)| ((*partition).clone(), *offset));
+            checkpointed.insert(checkpoint.file_name(), entries.collect());
         }
         Ok(true)
+    }
+
+    /// Returns the partition's recovery point in the checkpoint file. Returns `None` instead of waiting for a write.
+    pub(crate) fn checkpointed_recovery_point(&self, partition: &TopicPartition) -> Option<Offset> {
+        let checkpointed = self.checkpointed.try_lock()?;
+        let entries = checkpointed.get(OffsetCheckpoint::RecoveryPoint.file_name())?;
+        let index = entries.binary_search_by_key(&partition, |(name, _)| name).ok()?;
+        Some(entries[index].1)
     }
 
     /// Returns whether the checkpoint files must stay unchanged. If the files are the evidence that a log was lost, they
@@ -466,7 +482,7 @@ impl Directory {
     }
 }
 
-fn unwritten(checkpointed: &BTreeMap<&'static str, u64>) -> impl Iterator<Item = OffsetCheckpoint> {
+fn unwritten(checkpointed: &WrittenCheckpoints) -> impl Iterator<Item = OffsetCheckpoint> {
     let is_unwritten = |checkpoint: &OffsetCheckpoint| !checkpointed.contains_key(checkpoint.file_name());
     CHECKPOINTS.into_iter().filter(is_unwritten)
 }

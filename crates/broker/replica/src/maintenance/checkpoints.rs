@@ -104,8 +104,7 @@ impl Checkpointer {
     /// Tries to write all checkpoints, and returns a round number that is higher than those of all earlier calls.
     fn write_all(&self) -> u64 {
         let first_round = *self.round.lock() + 1;
-        self.write(&[OffsetCheckpoint::Replication]);
-        self.checkpoint_logs();
+        self.write_with_log_starts(&ALL_CHECKPOINTS);
         first_round
     }
 
@@ -313,7 +312,7 @@ impl Checkpointer {
 
 /// Marks the files that no round since `first_round` has tried to write as unwritten, and keeps earlier rounds from writing them.
 fn mark_skipped_files(directory: &Directory, attempts: &mut Attempts, first_round: u64) {
-    for checkpoint in LOG_CHECKPOINTS.into_iter().chain([OffsetCheckpoint::Replication]) {
+    for checkpoint in ALL_CHECKPOINTS {
         let latest = attempts.entry(checkpoint.file_name()).or_default();
         if latest.0 < first_round {
             *latest = (first_round, false);
@@ -355,6 +354,12 @@ impl<'a> LogEntries<'a> {
     }
 }
 
+const ALL_CHECKPOINTS: [OffsetCheckpoint; 4] = [
+    OffsetCheckpoint::Replication,
+    OffsetCheckpoint::RecoveryPoint,
+    OffsetCheckpoint::LogStartOffset,
+    OffsetCheckpoint::Cleaner,
+];
 const LOG_CHECKPOINTS: [OffsetCheckpoint; 3] = [
     OffsetCheckpoint::RecoveryPoint,
     OffsetCheckpoint::LogStartOffset,

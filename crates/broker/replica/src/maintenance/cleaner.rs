@@ -245,6 +245,19 @@ impl Cleaner {
         !unwritten.contains(&partition.directory_id())
     }
 
+    /// Like [`Self::prepare_removal`], for a round of cleaning, which reads only sealed segments. When many logs are due, the
+    /// checkpoint for the first one covers the others.
+    fn prepare_round(&self, blocking: Blocking, partition: &Partition) -> bool {
+        let directory = self.directories.get(partition.directory_id());
+        let checkpointed = directory.and_then(|directory| directory.checkpointed_recovery_point(partition.name()));
+        let sealed_end = partition.inspect(|log| log.segments().active_base_offset());
+        if checkpointed.is_none() || checkpointed < sealed_end {
+            return self.prepare_removal(blocking, partition);
+        }
+        self.flusher.flush(blocking, partition);
+        true
+    }
+
     /// Like [`Self::prepare_removal`], but also checkpoints the offset up to which the log is compacted.
     pub(super) fn prepare_replacement(&self, blocking: Blocking, partition: &Partition) -> bool {
         self.prepare_removal(blocking, partition)
@@ -375,7 +388,7 @@ impl Cleaner {
         let default_bytes_max = self.context.io.memory_limit.map(|limit| limit / MEMORY_LIMIT_DIVISOR);
         let map_bytes =
             config.buffer_bytes(keys::LOG_CLEANER_DEDUPE_BUFFER_SIZE, default_bytes_max) / i64::from(threads);
-        if !self.prepare_removal(blocking, partition) {
+        if !self.prepare_round(blocking, partition) {
             return None;
         }
         partition.with_log(blocking, |log| {

@@ -20,6 +20,8 @@ use crate::directories::directory::Directory;
 use crate::directories::directory_removal::DeletionReason;
 use crate::directories::log_directories::LogDirectories;
 
+type Deletions = Vec<(PartitionLog, DeletionReason)>;
+
 /// Renames the directories of deleted logs, and removes them once their delay has passed.
 #[derive(Debug)]
 pub(crate) struct LogDeleter {
@@ -30,6 +32,8 @@ pub(crate) struct LogDeleter {
     waiting: Mutex<Vec<(Monotonic, PathBuf)>>,
     /// Serializes the deletions in each log directory.
     permits: BTreeMap<Uuid, Semaphore>,
+    /// The logs that wait for the permits of these directories. The next holder deletes all of them, and checkpoints once.
+    queued: Mutex<BTreeMap<BTreeSet<Uuid>, Deletions>>,
 }
 
 impl LogDeleter {
@@ -43,6 +47,7 @@ impl LogDeleter {
             directories: directories.clone(),
             checkpointer: checkpointer.clone(),
             waiting: Mutex::default(),
+            queued: Mutex::default(),
             permits: directories
                 .all()
                 .iter()
@@ -53,7 +58,7 @@ impl LogDeleter {
 
     /// Runs [`Self::delete_logs`] on a disk thread, one call per log directory at a time, so that deletions on a slow disk
     /// block at most one disk thread.
-    pub(crate) async fn delete_logs_async(self: &Arc<Self>, logs: Vec<(PartitionLog, DeletionReason)>) {
+    pub(crate) async fn delete_logs_async(self: &Arc<Self>, logs: Deletions) {
         // Handle hung disks separately and last, so that the wait for them holds no permit of a healthy disk.
         let (hung, responsive): (Vec<_>, Vec<_>) = logs.into_iter().partition(|(log, _)| self.is_hung(log.dir()));
         for logs in [responsive, hung] {
@@ -63,13 +68,17 @@ impl LogDeleter {
         }
     }
 
-    async fn delete_with_permits(self: &Arc<Self>, logs: Vec<(PartitionLog, DeletionReason)>) {
+    async fn delete_with_permits(self: &Arc<Self>, logs: Deletions) {
         // Permits are acquired in the order of the IDs, so two calls cannot deadlock.
         let ids = self.directories_of(&logs);
+        self.queued.lock().entry(ids.clone()).or_default().extend(logs);
         let mut permits = Vec::new();
-        for id in ids {
-            permits.push(self.permits[&id].acquire().await);
+        for id in &ids {
+            permits.push(self.permits[id].acquire().await);
         }
+        let Some(logs) = self.queued.lock().remove(&ids) else {
+            return;
+        };
         for (log, _) in &logs {
             self.context.io.disk.wait_out_simulated_hang(log.dir()).await;
         }
@@ -92,7 +101,7 @@ impl LogDeleter {
     }
 
     /// Deletes logs that no longer belong to a replica. Blocks on disk I/O.
-    pub(crate) fn delete_logs(&self, logs: Vec<(PartitionLog, DeletionReason)>) {
+    pub(crate) fn delete_logs(&self, logs: Deletions) {
         let had_checkpoint_entries = logs.iter().any(|(log, _)| log.has_dir());
         let changed = self.directories_of(&logs);
         for (log, reason) in logs {
