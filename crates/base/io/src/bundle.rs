@@ -24,6 +24,8 @@ pub struct Io {
     pub environment: ProcessEnvironment,
     /// The memory limit of the process's cgroup at startup, in bytes. `None` if there is no limit.
     pub memory_limit: Option<u64>,
+    /// The memory of the machine, in bytes.
+    pub physical_memory: u64,
     pub memory_usage: MemoryUsage,
     /// The number of cores for which the node sizes its threads. It is at least 1, and a constant in a simulation.
     pub cpu_count: usize,
@@ -47,8 +49,14 @@ impl Io {
             cpu_count: crate::real::cpu_count::detect(&environment)?,
             environment,
             memory_limit: crate::platform::memory_limit(),
+            physical_memory: crate::platform::physical_memory_bytes(),
             memory_usage: MemoryUsage::Real,
         })
+    }
+
+    /// Returns the memory that the process and its page cache can use at most.
+    pub fn usable_memory_bytes(&self) -> u64 {
+        self.memory_limit.unwrap_or(u64::MAX).min(self.physical_memory)
     }
 
     /// Returns whether the process uses at least `percent` of its memory limit. Returns `false` if it has no limit.
@@ -66,9 +74,9 @@ impl Io {
     /// down. In the simulator, all network threads map to the single simulation thread. Must be called within a runtime.
     pub fn network_threads(&self, name: &'static str, count: usize, tasks: Tasks) -> io::Result<NetworkThreads> {
         if self.net.is_real() {
-            NetworkThreads::start(name, count, tasks, &self.metrics)
+            NetworkThreads::start(name, count, tasks)
         } else {
-            NetworkThreads::inline(count, tasks, &self.metrics)
+            NetworkThreads::inline(count, tasks)
         }
     }
 
@@ -81,9 +89,9 @@ impl Io {
         tasks: Tasks,
     ) -> io::Result<NetworkThreads> {
         if self.net.is_real() {
-            NetworkThreads::start_preemptible(name, count, tasks, &self.metrics)
+            NetworkThreads::start_preemptible(name, count, tasks)
         } else {
-            NetworkThreads::inline(count, tasks, &self.metrics)
+            NetworkThreads::inline(count, tasks)
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Measures how long a network thread waits for work.
 //!
-//! A thread is idle while it sleeps in its socket poll or pauses between polls. A thread that is blocked in a disk write
+//! A thread is idle while it sleeps in its socket poll. A thread that is blocked in a disk write
 //! uses no CPU but is not idle, which is why the idle time cannot be derived from the CPU time.
 
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,8 +1,8 @@
-//! The network threads. Each has its own runtime, so a connection changes its thread only through its [`crate::Placement`].
+//! The network threads. Each has its own runtime, so a connection stays on its thread.
 //!
-//! Each thread's tasks form a child scope of the pool's scope. A thread that competes for its core sleeps between polls (see
-//! docs/decisions/0008). A thread runs as long as its pool, because a request may start a task that outlives its connection.
-//! Dropping the pool stops the threads and every task that still runs on them, so shut the tasks down first.
+//! Each thread's tasks form a child scope of the pool's scope. A thread runs as long as its pool, because a request may start a task
+//! that outlives its connection. Dropping the pool stops the threads and every task that still runs on them, so shut the
+//! tasks down first.
 
 use std::future::Future;
 use std::io;
@@ -16,14 +16,13 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::oneshot;
 
 use crate::idle_clock::{IdleClock, IdleTime};
-use crate::metrics::{Counter, Metrics};
 use crate::net::SocketSet;
 use crate::platform::set_time_slice;
 use crate::real::exhaustion::LogExhaustion;
 use crate::tasks::{TaskHandle, TaskKind, TaskOutput, Tasks};
 use crate::thread_handle::ThreadHandle;
 use crate::thread_selector::{ThreadLoad, ThreadSelector};
-use crate::turns;
+use crate::turn_budget::TurnBudget;
 
 #[derive(Debug)]
 pub struct NetworkThreads {
@@ -35,8 +34,6 @@ pub struct NetworkThreads {
     inline: Option<Handle>,
     /// Never locked while `threads` is locked.
     selector: Mutex<ThreadSelector>,
-    /// Counts the sleeps between socket polls, across all threads.
-    pauses: Counter,
     /// The running threads. There is always at least one.
     threads: RwLock<Vec<NetworkThread>>,
 }
@@ -65,23 +62,18 @@ struct OsThread {
 
 impl NetworkThreads {
     /// Starts `count` threads, at least one, whose tasks stop with `tasks`.
-    pub fn start(name: &'static str, count: usize, tasks: Tasks, metrics: &Metrics) -> io::Result<Self> {
-        Self::new(name, TIME_SLICE, count, tasks, metrics, None)
+    pub fn start(name: &'static str, count: usize, tasks: Tasks) -> io::Result<Self> {
+        Self::new(name, TIME_SLICE, count, tasks, None)
     }
 
     /// Like [`Self::start`], but the other network threads can preempt these.
-    pub(crate) fn start_preemptible(
-        name: &'static str,
-        count: usize,
-        tasks: Tasks,
-        metrics: &Metrics,
-    ) -> io::Result<Self> {
-        Self::new(name, PREEMPTIBLE_TIME_SLICE, count, tasks, metrics, None)
+    pub(crate) fn start_preemptible(name: &'static str, count: usize, tasks: Tasks) -> io::Result<Self> {
+        Self::new(name, PREEMPTIBLE_TIME_SLICE, count, tasks, None)
     }
 
     /// Creates `count` logical threads that all run on the caller's runtime.
-    pub fn inline(count: usize, tasks: Tasks, metrics: &Metrics) -> io::Result<Self> {
-        Self::new("", TIME_SLICE, count, tasks, metrics, Some(Handle::current()))
+    pub fn inline(count: usize, tasks: Tasks) -> io::Result<Self> {
+        Self::new("", TIME_SLICE, count, tasks, Some(Handle::current()))
     }
 
     fn new(
@@ -89,7 +81,6 @@ impl NetworkThreads {
         time_slice: Duration,
         count: usize,
         tasks: Tasks,
-        metrics: &Metrics,
         inline: Option<Handle>,
     ) -> io::Result<Self> {
         let threads = Self {
@@ -98,7 +89,6 @@ impl NetworkThreads {
             tasks,
             inline,
             selector: Mutex::default(),
-            pauses: metrics.counter(&turns::PAUSES, Vec::new()),
             threads: RwLock::default(),
         };
         threads.grow(count.max(1))?;
@@ -123,15 +113,6 @@ impl NetworkThreads {
             .iter()
             .filter_map(|thread| Some(thread.os_thread.as_ref()?.idle.read()))
             .collect()
-    }
-
-    /// Returns the recent busy share of the first thread, and the sum of those of all threads.
-    pub(crate) fn busy_ratios(&self) -> (f64, f64) {
-        let threads = self.threads.read();
-        (
-            threads[0].busy_ratio(),
-            threads.iter().map(NetworkThread::busy_ratio).sum(),
-        )
     }
 
     /// Returns whether thread `index` receives new connections or still has some.
@@ -196,7 +177,7 @@ impl NetworkThreads {
                 },
                 None => {
                     let name = format!("{}-{}", self.name, threads.len());
-                    NetworkThread::start(name, self.time_slice, tasks, self.pauses.clone())?
+                    NetworkThread::start(name, self.time_slice, tasks)?
                 }
             };
             threads.push(thread);
@@ -209,27 +190,19 @@ impl NetworkThread {
     fn load(&self) -> ThreadLoad {
         ThreadLoad {
             tasks: self.tasks.count(),
-            busy_ratio: self.busy_ratio(),
+            busy_ratio: self.os_thread.as_ref().map_or(0.0, |thread| thread.idle.load()),
         }
     }
 
-    fn busy_ratio(&self) -> f64 {
-        self.os_thread.as_ref().map_or(0.0, |thread| thread.idle.load())
-    }
-
-    fn start(name: String, time_slice: Duration, tasks: Tasks, pauses: Counter) -> io::Result<Self> {
+    fn start(name: String, time_slice: Duration, tasks: Tasks) -> io::Result<Self> {
         let idle = Arc::new(IdleClock::new());
         let (runtime, handle) = ThreadRuntime::new(&idle)?;
         let (stop, stopped) = oneshot::channel();
-        tasks.spawn_on(
-            &handle,
-            TaskKind::NetworkTurns,
-            turns::run_turn_driver(pauses, idle.clone()),
-        );
         let (exit, exited) = mpsc::channel::<()>();
         let thread = crate::real::thread::spawn(name, move || {
             // If setting the time slice is unsupported or not permitted, the thread keeps the default time slice.
             let _ = set_time_slice(time_slice);
+            TurnBudget::measure_on_this_thread();
             runtime.run_until(stopped);
             drop(runtime);
             drop(exit);
@@ -254,10 +227,7 @@ impl ThreadRuntime {
         let on_unpark = idle.clone();
         let runtime = Builder::new_current_thread()
             .enable_all()
-            .on_thread_park(move || {
-                turns::on_idle();
-                on_park.set_idle(true);
-            })
+            .on_thread_park(move || on_park.set_idle(true))
             .on_thread_unpark(move || on_unpark.set_idle(false))
             .build()
             .log_exhaustion()?;
@@ -321,25 +291,24 @@ const PREEMPTIBLE_TIME_SLICE: Duration = Duration::from_millis(10);
 mod tests {
     use super::*;
     use crate::real::thread::now;
-    use crate::{end_of_turn, time};
+    use crate::time;
 
-    fn one_thread() -> (NetworkThreads, Tasks, Metrics) {
+    fn one_thread() -> (NetworkThreads, Tasks) {
         let tasks = Tasks::new();
-        let metrics = Metrics::default();
-        let threads = NetworkThreads::start("test", 1, tasks.clone(), &metrics).unwrap();
-        (threads, tasks, metrics)
+        let threads = NetworkThreads::start("test", 1, tasks.clone()).unwrap();
+        (threads, tasks)
     }
 
     #[tokio::test]
-    async fn a_turn_ends_after_all_ready_tasks_have_run() {
-        let (threads, _tasks, _metrics) = one_thread();
+    async fn a_yield_ends_after_all_ready_tasks_have_run() {
+        let (threads, _tasks) = one_thread();
         let (sender, receiver) = mpsc::channel();
         threads.spawn(0, TaskKind::Workload, |scope| async move {
             for index in 0..3 {
                 let sender = sender.clone();
                 scope.spawn(TaskKind::Workload, async move {
                     sender.send(("started", index)).unwrap();
-                    end_of_turn().await;
+                    time::yield_now().await;
                     sender.send(("finished", index)).unwrap();
                 });
             }
@@ -351,7 +320,7 @@ mod tests {
 
     #[test]
     fn a_blocked_thread_is_not_idle_and_a_waiting_thread_is() {
-        let (threads, _tasks, _metrics) = one_thread();
+        let (threads, _tasks) = one_thread();
         let idle = || threads.idle_times()[0].total;
         let (started, has_started) = mpsc::channel();
         let (release, released) = mpsc::channel::<()>();
@@ -373,7 +342,7 @@ mod tests {
 
     #[test]
     fn no_task_is_lost_while_other_threads_resize_the_pool() {
-        let (threads, _tasks, _metrics) = one_thread();
+        let (threads, _tasks) = one_thread();
         let (sender, receiver) = mpsc::channel::<usize>();
         thread::scope(|scope| {
             for count in 1..=4 {
@@ -397,7 +366,7 @@ mod tests {
 
     #[tokio::test]
     async fn entered_tasks_run_on_the_thread_after_it_resumes() {
-        let (threads, tasks, _metrics) = one_thread();
+        let (threads, tasks) = one_thread();
         let (sender, receiver) = mpsc::channel();
         let suspended = threads.thread(0).suspend();
         let report = async move { sender.send(thread::current().name().map(str::to_owned)) };
@@ -409,7 +378,7 @@ mod tests {
 
     #[tokio::test]
     async fn work_on_another_thread_is_cancelled_with_its_caller() {
-        let (threads, _tasks, _metrics) = one_thread();
+        let (threads, _tasks) = one_thread();
         let handle = threads.thread(0);
         let (sender, receiver) = oneshot::channel::<()>();
         let work = Box::pin(async move {
@@ -425,75 +394,5 @@ mod tests {
     #[tokio::test]
     async fn an_unused_runtime_can_be_dropped_inside_another_runtime() {
         drop(ThreadRuntime::new(&Arc::new(IdleClock::new())).unwrap());
-    }
-
-    #[tokio::test]
-    async fn end_of_turn_completes_while_the_thread_shuts_down() {
-        let (threads, tasks, _metrics) = one_thread();
-        let (sender, receiver) = mpsc::channel();
-        threads.spawn(0, TaskKind::Connection, |scope| async move {
-            scope.cancelled().await;
-            for _ in 0..100 {
-                end_of_turn().await;
-            }
-            sender.send(()).unwrap();
-        });
-        time::sleep(Duration::from_millis(20)).await;
-        tasks.shutdown(Duration::from_secs(10)).await;
-        assert_eq!(receiver.try_recv(), Ok(()));
-    }
-
-    /// Runs one thread with closed-loop clients whose requests take 30 µs each, all on one core. Stops at the first sleep between
-    /// polls or after `timeout`, and returns the number of sleeps.
-    #[cfg(all(target_os = "linux", not(feature = "portable")))]
-    fn count_pauses(clients: usize, replicates: bool, timeout: Duration) -> u64 {
-        use crate::{ArrivalTracker, record_replication};
-
-        let mut one_core = rustix::thread::CpuSet::new();
-        one_core.set(rustix::thread::sched_getcpu());
-        rustix::thread::sched_setaffinity(None, &one_core).unwrap();
-        let (threads, _tasks, _metrics) = one_thread();
-        let (response, responses) = mpsc::channel();
-        let requests: Vec<_> = (0..clients)
-            .map(|client| {
-                let (request, mut requests) = tokio::sync::mpsc::channel::<()>(1);
-                let response = response.clone();
-                threads.spawn(0, TaskKind::Workload, |_| async move {
-                    let mut arrivals = ArrivalTracker::default();
-                    while requests.recv().await.is_some() {
-                        arrivals.record_arrival();
-                        if replicates && client == 0 {
-                            record_replication();
-                        }
-                        let start = now();
-                        while start.elapsed() < Duration::from_micros(30) {}
-                        let _ = response.send(client);
-                    }
-                });
-                request
-            })
-            .collect();
-        for request in &requests {
-            request.try_send(()).unwrap();
-        }
-        let start = now();
-        while start.elapsed() < timeout && threads.pauses.get() == 0 {
-            let client = responses.recv().unwrap();
-            requests[client].try_send(()).unwrap();
-        }
-        threads.pauses.get()
-    }
-
-    #[test]
-    #[cfg(all(target_os = "linux", not(feature = "portable")))]
-    fn a_thread_pauses_for_many_clients_but_not_for_a_few() {
-        assert_eq!(count_pauses(3, false, Duration::from_millis(300)), 0);
-        assert_ne!(count_pauses(60, false, Duration::from_secs(20)), 0);
-    }
-
-    #[test]
-    #[cfg(all(target_os = "linux", not(feature = "portable")))]
-    fn a_thread_that_replicates_never_pauses() {
-        assert_eq!(count_pauses(60, true, Duration::from_millis(300)), 0);
     }
 }

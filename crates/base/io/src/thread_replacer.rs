@@ -111,10 +111,10 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::{ConnectOptions, Io, ListenOptions, Metrics, Tasks, block_on, time};
+    use crate::{ConnectOptions, Io, ListenOptions, Tasks, block_on, time};
 
     fn start(count: usize) -> (Arc<NetworkThreads>, ThreadReplacer) {
-        let threads = Arc::new(NetworkThreads::start("test", count, Tasks::new(), &Metrics::default()).unwrap());
+        let threads = Arc::new(NetworkThreads::start("test", count, Tasks::new()).unwrap());
         (threads.clone(), ThreadReplacer::new(threads))
     }
 

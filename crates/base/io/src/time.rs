@@ -114,7 +114,7 @@ impl Interval {
     }
 }
 
-/// Lets every other task that is ready run first.
+/// Lets every other task that is ready run first, and then polls the sockets.
 pub async fn yield_now() {
     tokio::task::yield_now().await;
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use klamm_config::{NodeConfig, Overrides, TopicConfig};
 use klamm_io::{Blocking, Io, TaskKind, Tasks, watch};
-use klamm_log::{LogConfig, LogEnv, OpenFiles, RemovalCounts, TailCache};
+use klamm_log::{ColdPages, LogConfig, LogEnv, OpenFiles, RemovalCounts, TailCache};
 use klamm_metadata::{ConfigResource, MetadataImage};
 use klamm_mirror::StoredState;
 use klamm_types::NodeId;
@@ -20,6 +20,7 @@ pub(crate) struct BrokerContext {
     pub(crate) node_id: NodeId,
     /// Limits the number of files that all logs keep open.
     pub(crate) open_files: Arc<OpenFiles>,
+    pub(crate) cold_pages: Arc<ColdPages>,
     /// The partitions that the background tasks must visit.
     pub(crate) work: Arc<WorkQueues>,
     /// Wakes its current waiters when a disk starts to hang.
@@ -43,6 +44,7 @@ impl BrokerContext {
                 ..LogEnv::new(io.disk.clone(), io.clock.clone(), io.random.clone())
             }),
             open_files,
+            cold_pages: ColdPages::for_memory(io.usable_memory_bytes()),
             work: Arc::default(),
             disk_hang_started: Notify::new(),
             mirrors: watch::Sender::new(Arc::default()),

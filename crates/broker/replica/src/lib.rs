@@ -36,11 +36,11 @@ pub use metadata::mirror_state::MirrorStateReader;
 pub use metadata::readiness::{Leadership, Readiness};
 pub use partition::isr::follower_monitor::FollowerMonitor;
 pub use partition::isr::{FetchDecision, IsrTracker};
-pub use partition::reading::{MultiRead, ReadLimits};
+pub use partition::read_budget::ReadBudget;
 pub use partition::remote_tier::{
     RemoteError, RemoteRead, RemoteRecords, RemoteTier, RemoteUsage, SearchFuture, StateQuery, TimeQuery,
 };
-pub use partition::waiting::ready_queue::ReadyQueue;
+pub use partition::waiting::ready_queue::{ReadyQueue, ReadySlots};
 pub use partition::waiting::wake_batch::batch_fetch_wakeups;
 pub use partition::waiting::{Event, Events, Interest, ParkGuard, WaitQueue, Wake};
 pub use partition::{

@@ -20,8 +20,8 @@ use klamm_protocol::messages::partition_change_record::PartitionChangeRecord;
 use klamm_protocol::messages::register_broker_record::RegisterBrokerRecord;
 use klamm_records::BatchSpec;
 use klamm_replica::{
-    AppendResult, Commit, DirectoryAssignment, Isolation, LeaderStatus, MultiRead, OffsetQuery, Partition,
-    PartitionError, PendingWrite, ReadLimits, ReadRequest, ReplicaManager,
+    AppendResult, Commit, DirectoryAssignment, Isolation, LeaderStatus, OffsetQuery, Partition, PartitionError,
+    PendingWrite, ReadRequest, ReplicaManager,
 };
 use klamm_types::{LeaderEpoch, Offset, PartitionId, Uuid};
 use parking_lot::{Condvar, Mutex};
@@ -240,15 +240,7 @@ async fn offset_of(write: PendingWrite<AppendResult>) -> Offset {
 
 fn fetch_bytes(partition: &Arc<Partition>) -> Result<usize, PartitionError> {
     let request = ReadRequest::new(Offset::ZERO, 1000, Isolation::ReadUncommitted);
-    let limits = ReadLimits {
-        min_bytes: 0,
-        max_bytes: 1000,
-    };
-    let (_, read) = MultiRead::new(limits, vec![(partition.clone(), request)])
-        .finish()
-        .next()
-        .unwrap();
-    Ok(read?.size_bytes())
+    Ok(partition.read(request)?.size_bytes())
 }
 
 fn is_committed(partition: &Partition, offset: Offset) -> bool {

@@ -523,7 +523,7 @@ fn a_truncation_during_a_read_is_not_treated_as_corruption() {
         cluster.wait_for_log_end(1, 1).await;
         let _ = cluster.brokers[&1]
             .manager
-            .check_region(Blocking::IN_TEST, &partition, &region);
+            .check_region(Blocking::IN_TEST, &partition, &mut region.clone());
         assert_eq!(partition.read(consumer).unwrap().size_bytes(), region.len as usize);
     });
 }

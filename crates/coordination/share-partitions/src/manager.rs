@@ -173,7 +173,7 @@ impl SharePartitions {
                 end_fetch(&subscriptions, clock.monotonic());
                 return None;
             }
-            (woken, tries_all) = (wake.take_ready(), false);
+            (woken, tries_all) = (wake.take_ready().into_vec(), false);
             for index in &woken {
                 if subscriptions[*index]
                     .as_ref()
@@ -477,12 +477,12 @@ impl Shared {
         part: AcquiredPart,
     ) -> ReadResult {
         let AcquiredPart { region, records } = part;
-        let Some(region) = region else {
+        let Some(mut region) = region else {
             return Ok(ShareRead { region, records });
         };
         let replicas = self.replicas.clone();
         let log = partition.log.clone();
-        let check = move |blocking| replicas.check_region(blocking, &log, &region).map(|()| region);
+        let check = move |blocking| replicas.check_region(blocking, &log, &mut region).map(|()| region);
         match self.io.disk_threads.read_cold_blocking(check).await {
             Ok(region) => Ok(ShareRead {
                 region: Some(region),

@@ -76,7 +76,7 @@ impl ConsoleClient {
 
     async fn dispatch(&self, mut frame: Vec<u8>) -> Result<Vec<u8>, RequestError> {
         let mut out = ResponseBuffer::default();
-        let mut outcome = Apis::Broker(self.broker.clone()).handle(&mut self.client.clone(), &mut frame, &mut out)?;
+        let mut outcome = Apis::Broker(self.broker.clone()).handle(&self.client, &mut frame, &mut out)?;
         while let HandlerOutcome::Deferred(mut reply) = outcome {
             outcome = reply.write_to(&mut out).await?;
         }

@@ -123,6 +123,30 @@ fn a_consumer_fetch_visits_no_idle_partition() {
     });
 }
 
+#[test]
+fn a_waiting_fetch_without_a_session_visits_only_the_partition_that_changes() {
+    with_node("", |node| async move {
+        node.create_topic("t", 200).await;
+        let request = FetchRequest {
+            session_epoch: -1,
+            max_wait_ms: 60_000,
+            ..fetch(from_start(id(&node, "t"), 200))
+        };
+        let append = async {
+            time::sleep(Duration::from_secs(1)).await;
+            let before = visits(&node);
+            produce(&node, "t", 70, 10).await;
+            before
+        };
+        let start = node.io().clock.monotonic();
+        let (response, before) = tokio::join!(node.send(&request), append);
+        assert!(node.io().clock.monotonic().since(start) < Duration::from_secs(2));
+        let served = partitions(&response).filter(|data| !records(data).is_empty());
+        let served: Vec<i32> = served.map(|data| data.partition_index).collect();
+        assert_eq!((served, visits(&node) - before), (vec![70], 1));
+    });
+}
+
 /// The Java 3.x consumer drops a partition while it buffers that partition's records.
 #[test]
 fn a_fetch_returns_early_after_its_session_dropped_a_partition_with_records() {

@@ -14,6 +14,7 @@ mod batch_reader;
 mod checkpoint_file;
 pub mod clean_shutdown;
 mod cleaning;
+mod cold_pages;
 mod error;
 mod file_name;
 mod gap_scanner;
@@ -51,6 +52,7 @@ mod transaction_index;
 
 pub use clean_shutdown::CleanShutdown;
 pub use cleaning::{CleanedSegment, CleaningRound, CleaningStep, RemovedBatchReview, keep_missing_batches};
+pub use cold_pages::{ColdPages, ColdRead};
 pub use error::{LogError, Result};
 pub use file_name::{DirKind, DirName, FileKind, FileName, FileState, marked_dir_name};
 pub use gap_scanner::GapScanner;

@@ -21,7 +21,7 @@ pub(crate) struct RecentBatches {
     tail: OnceLock<Arc<SegmentTail>>,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct RecentBatch {
     last_offset: Offset,
     position: u32,
@@ -60,7 +60,16 @@ impl RecentBatches {
 
     /// Updates this read-only copy to the state of `source`, whose tail it shares.
     pub(crate) fn follow(&mut self, source: &Self, cache: &Arc<TailCache>) {
-        self.batches.clone_from(&source.batches);
+        // Copy only the new batches, because an append must not touch the memory of all the others.
+        let newest = source
+            .batches
+            .iter()
+            .rposition(|batch| Some(batch) == self.batches.back());
+        let known = newest
+            .map(|index| index + 1)
+            .filter(|count| *count <= self.batches.len());
+        self.batches.drain(..self.batches.len() - known.unwrap_or(0));
+        self.batches.extend(source.batches.range(known.unwrap_or(0)..));
         self.first_offset = source.first_offset;
         if !source.batches.is_empty() {
             let tail = source.tail.get_or_init(|| SegmentTail::new(cache));

@@ -11,6 +11,7 @@ use klamm_records::BatchHeader;
 use klamm_types::Offset;
 
 use crate::batch_reader::HeaderReader;
+use crate::cold_pages::ColdRead;
 use crate::error::{DiskContext, LogError, Result};
 use crate::file_name::{FileKind, FileName};
 use crate::read_ahead::ReadAhead;
@@ -23,6 +24,8 @@ pub struct FileRegion {
     pub segment: SegmentExtent,
     pub position: u64,
     pub len: u32,
+    /// Present if the records were loaded from disk. Keep it until they have been sent.
+    pub cold_read: Option<Arc<ColdRead>>,
     /// The log's layout version when the region was located.
     pub(crate) layout_version: LayoutVersion,
     /// The segment's entry in the tail cache, if the region is small and recent enough to be found there.
@@ -61,6 +64,7 @@ impl FileRegion {
             position: 0,
             tail: None,
             len,
+            cold_read: None,
             layout_version: LayoutVersion {
                 truncations: u64::MAX,
                 segment_swaps: u64::MAX,

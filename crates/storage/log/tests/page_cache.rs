@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use klamm_builders::batches;
 use klamm_io::{Disk, OpenMode};
-use klamm_log::{FetchIsolation, LogConfig, PartitionLog, ReadStart};
+use klamm_log::{ColdPages, FetchIsolation, FileRegion, LogConfig, PartitionLog, ReadStart};
 use klamm_types::{Offset, Timestamp};
 
 use crate::simulated::{AppendFrom, new_log};
@@ -62,6 +62,43 @@ fn the_records_after_a_cold_read_are_verified_even_if_they_are_cached() {
         later.read(Path::new("")).unwrap();
         assert!(!later.is_ready(), "{max_bytes}");
     }
+}
+
+#[test]
+fn reads_from_disk_occupy_an_eighth_of_the_memory() {
+    const MIB: u64 = 1 << 20;
+    let (mut log, _, _) = new_log(Path::new("/logs/orders-0"), NOW, LogConfig::default());
+    append(&mut log, 1200);
+    log.flush().unwrap();
+    let read = |from| log.read(Offset(from), 1 << 20, FetchIsolation::LogEnd, true);
+    let regions = (0..12).map(|number| read(number * 100).unwrap().region.unwrap());
+    let regions: Vec<_> = regions.collect();
+    let file = regions[0].file.clone();
+    let cached = || Vec::from_iter((0..11).filter(|mib| file.is_cached(mib * MIB..(mib + 1) * MIB)));
+    let pages = ColdPages::for_memory(32 * MIB);
+
+    let start_reads = |regions: &[FileRegion]| {
+        let mut regions = regions.to_vec();
+        regions.iter_mut().for_each(|region| pages.start_read(region));
+        regions
+    };
+
+    // Consumers of the same records share the pages.
+    for _ in 0..10 {
+        start_reads(&regions[..3]);
+    }
+    assert_eq!((pages.size_bytes(), pages.evicted_bytes()), (2 * MIB, 0));
+
+    // A response that exceeds the limit stays cached until it has been sent.
+    let unsent = start_reads(&regions);
+    start_reads(&regions[..1]);
+    assert_eq!((cached().len(), pages.evicted_bytes()), (11, 0));
+    drop(unsent);
+    start_reads(&regions[..1]);
+    assert_eq!((cached(), pages.evicted_bytes()), (vec![8, 9, 10], 8 * MIB));
+    // The incomplete last chunk counts too, apart from its last page.
+    let size_bytes = log.size_bytes();
+    assert_eq!(pages.size_bytes(), size_bytes - size_bytes % (64 << 10) - 8 * MIB);
 }
 
 #[test]

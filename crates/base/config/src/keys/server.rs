@@ -75,9 +75,6 @@ keys! {
     CONTROLLED_SHUTDOWN_ENABLE: bool = medium("controlled.shutdown.enable", "true");
     /// Maximum bytes of records in a fetch response.
     FETCH_MAX_BYTES: i32 = medium("fetch.max.bytes", "57671680").at_least(1024);
-    /// Whether connections with frequent small requests share one network thread while a broker with one log directory is
-    /// lightly loaded, which saves CPU time.
-    KLAMM_NETWORK_THREAD_SHARING_ENABLE: bool = low("klamm.network.thread.sharing.enable", "true").internal();
     /// Maximum number of cached incremental fetch sessions.
     MAX_INCREMENTAL_FETCH_SESSION_CACHE_SLOTS: i32 =
         medium("max.incremental.fetch.session.cache.slots", "1000").at_least(0);

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::{Deref, DerefMut};
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
+use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -136,17 +136,6 @@ impl TrackedSocket<std::net::TcpStream> {
             membership: Some(member),
             socket,
         })
-    }
-}
-
-impl TrackedSocket<tokio::net::TcpStream> {
-    /// Registers the socket with the runtime of the caller, and moves it to `set`. A failure changes nothing.
-    pub(super) fn register_again(&mut self, set: &Arc<SocketSet>) -> io::Result<()> {
-        let socket = tokio::net::TcpStream::from_std(self.socket.as_fd().try_clone_to_owned()?.into())?;
-        let flags = self.membership.as_ref().map(|member| member.flags.clone());
-        let membership = flags.map(|flags| set.add(socket.as_raw_fd(), flags));
-        *self = Self { membership, socket };
-        Ok(())
     }
 }
 

@@ -68,11 +68,6 @@ impl Stream {
         }
     }
 
-    /// Lets `thread` poll the socket from now on. A failure changes nothing.
-    pub(crate) fn move_to(&mut self, thread: &crate::ThreadHandle) -> io::Result<()> {
-        self.transport_mut().move_to(thread)
-    }
-
     /// Performs the server side of a TLS handshake and returns the encrypted stream. The caller must apply a timeout.
     ///
     /// # Errors

@@ -46,14 +46,6 @@ impl Transport {
         }
     }
 
-    pub(super) fn move_to(&mut self, thread: &crate::ThreadHandle) -> io::Result<()> {
-        match self {
-            Self::Tcp(stream) => thread.enter(|| stream.register_again(&thread.sockets)),
-            #[cfg(feature = "sim")]
-            Self::Sim(_) => Ok(()),
-        }
-    }
-
     pub(super) fn is_shut_down(&self) -> bool {
         match self {
             Self::Tcp(stream) => stream.is_shut_down(),

@@ -18,7 +18,7 @@ mod unix;
 pub use linux::*;
 #[cfg(any(not(target_os = "linux"), feature = "portable"))]
 pub use portable::*;
-pub(crate) use unix::lock_whole_file;
+pub(crate) use unix::{lock_whole_file, physical_memory_bytes};
 
 /// Whether this build uses the portable variant.
 pub const IS_PORTABLE: bool = cfg!(any(not(target_os = "linux"), feature = "portable"));

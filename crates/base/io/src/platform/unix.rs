@@ -33,6 +33,13 @@ pub(crate) fn lock_whole_file(file: impl AsFd) -> io::Result<()> {
     }
 }
 
+/// Returns the memory of the machine, or `u64::MAX` if the system does not report it.
+pub(crate) fn physical_memory_bytes() -> u64 {
+    // SAFETY: the call has no pointer argument and no side effect.
+    let pages = unsafe { libc::sysconf(libc::_SC_PHYS_PAGES) };
+    u64::try_from(pages).map_or(u64::MAX, |pages| pages * rustix::param::page_size() as u64)
+}
+
 /// Returns whether every page of a non-empty range is in the page cache and completely read. Uses `mincore`, which is
 /// accurate only for a file that this process owns or may write.
 pub(super) fn is_resident(file: impl AsFd, range: &Range<u64>) -> io::Result<bool> {

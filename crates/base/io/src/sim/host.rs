@@ -135,6 +135,7 @@ impl Io {
             tasks: Tasks::new(),
             environment: crate::ProcessEnvironment::default(),
             memory_limit: None,
+            physical_memory: 32 << 20,
             memory_usage: crate::MemoryUsage::Simulated(Arc::default()),
             cpu_count: 2,
             disk_threads: DiskThreads::simulated(random.fork("disk threads"), disk.clone()),

@@ -275,8 +275,9 @@ impl Scrubber {
         &self,
         blocking: Blocking,
         partition: &Partition,
-        region: &FileRegion,
+        region: &mut FileRegion,
     ) -> Result<(), PartitionError> {
+        self.context.cold_pages.start_read(region);
         region.prefetch();
         let Some(damage) = region.find_corruption()? else {
             return Ok(());

@@ -21,7 +21,7 @@ mod mirror;
 mod offsets;
 mod progress;
 mod read;
-pub(crate) mod reading;
+pub(crate) mod read_budget;
 mod relocation;
 pub(crate) mod remote_tier;
 pub(crate) mod resignation;

@@ -58,7 +58,7 @@ impl ReadRequest {
 }
 
 /// The result of a read, with the partition's offsets.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Read {
     pub high_watermark: Offset,
     pub last_stable_offset: Offset,
@@ -359,13 +359,7 @@ impl Read {
             log_start_offset: log.log_start_offset(),
             leader_epoch: state.role.epoch(),
             directory_id: state.disk.directory_id(),
-            region: None,
-            available_bytes: 0,
-            has_later_segments: false,
-            aborted: None,
-            diverging: None,
-            preferred_replica: None,
-            remote_wait_ms: 0,
+            ..Self::default()
         }
     }
 

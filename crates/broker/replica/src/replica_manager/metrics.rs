@@ -46,6 +46,8 @@ impl Collect for ReplicaManager {
         }
         let cleaner = &self.maintenance.cleaner;
         for (metric, value) in [
+            (&COLD_PAGES, self.context.cold_pages.size_bytes()),
+            (&COLD_PAGES_MAX, self.context.cold_pages.bytes_max()),
             (&CLEANERS, cleaner.running_count()),
             (&MAX_DIRTY, cleaner.max_dirty_percent()),
             (&RECOPIED, cleaner.recopy_percent()),
@@ -59,6 +61,7 @@ impl Collect for ReplicaManager {
             (&SCRUBBED, self.maintenance.scrubber.checked_bytes()),
             (&WRITTEN_BACK, self.maintenance.writeback.written_bytes()),
             (&TAIL_CACHE_HITS, self.context.tail_cache().hit_count()),
+            (&COLD_PAGES_EVICTED, self.context.cold_pages.evicted_bytes()),
             (&REPAIRED, self.maintenance.scrubber.repaired_count()),
             (&INVARIANT_VIOLATIONS, self.failures.invariant_violations()),
         ] {
@@ -354,6 +357,9 @@ metrics! {
         "Brokers that this leader keeps out of its ISRs because they repeatedly delay commits";
     TAIL_CACHE "klamm_log_tail_cache_bytes" None, "Memory that caches recent small batches";
     TAIL_CACHE_MAX "klamm_log_tail_cache_max_bytes" None, "Maximum memory for caching recent small batches";
+    COLD_PAGES "klamm_log_cold_read_cache_bytes" None, "Bytes that fetches have read from disk and sent, and that the broker has not evicted from the page cache";
+    COLD_PAGES_MAX "klamm_log_cold_read_cache_bytes_max" None, "Maximum page cache for records that fetches read from disk";
+    COLD_PAGES_EVICTED "klamm_log_cold_read_cache_evicted_bytes_total" None, "Bytes read from disk that were evicted to stay below that maximum";
     TAIL_CACHE_HITS "klamm_log_tail_cache_hits_total" None, "Partition reads that the cache of recent small batches served";
     OPEN_FILES "klamm_log_open_files" None, "Number of open log files";
     OPEN_FILES_MAX "klamm_log_open_files_max" None, "Maximum number of log files that are kept open";

@@ -229,7 +229,7 @@ impl ReplicaManager {
         &self,
         blocking: Blocking,
         partition: &Partition,
-        region: &FileRegion,
+        region: &mut FileRegion,
     ) -> Result<(), PartitionError> {
         self.maintenance.scrubber.check_region(blocking, partition, region)
     }

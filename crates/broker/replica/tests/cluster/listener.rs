@@ -21,8 +21,8 @@ use klamm_protocol::messages::offset_for_leader_epoch_response::{
 };
 use klamm_protocol::{ApiKey, Decoder, Encoder, Message, Records};
 use klamm_replica::{
-    Isolation, MultiRead, OffsetQuery, PartitionError, Read, ReadFrom, ReadLimits, ReadRequest, ReplicaFetch,
-    ReplicaManager,
+    Events, Isolation, OffsetQuery, Partition, PartitionError, Read, ReadBudget, ReadFrom, ReadRequest, ReplicaFetch,
+    ReplicaManager, Wake,
 };
 use klamm_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset, PartitionId, Uuid};
 use parking_lot::Mutex;
@@ -183,10 +183,7 @@ async fn fetch(manager: &Arc<ReplicaManager>, sessions: &Mutex<Sessions>, reques
             if is_consumer {
                 return Ok(partition);
             }
-            let noted = manager
-                .isr()
-                .record_fetches([(&*partition, fetch, &read)], None)
-                .remove(0);
+            let noted = manager.isr().fetch_recorder(None)(&partition, fetch, &read);
             noted.map(|_| partition)
         });
         match partition {
@@ -194,18 +191,8 @@ async fn fetch(manager: &Arc<ReplicaManager>, sessions: &Mutex<Sessions>, reques
             Err(error) => responses.push(response(topic_id, index, Err(error))),
         }
     }
-    let limits = ReadLimits {
-        min_bytes: 1,
-        max_bytes: request.max_bytes as usize,
-    };
-    let mut reading = MultiRead::new(limits, wanted);
-    if responses.is_empty() && !reading.is_enough() {
-        let _ = time::timeout(Duration::from_millis(request.max_wait_ms as u64), reading.wait()).await;
-    }
-    responses.extend(reading.finish().map(|(partition, read)| {
-        let index = partition.name().partition.0;
-        response(partition.topic_id(), index, read)
-    }));
+    let max_wait_ms = if responses.is_empty() { request.max_wait_ms } else { 0 };
+    responses.extend(read_all(&wanted, request.max_bytes, max_wait_ms).await);
     let mut sessions = sessions.lock();
     responses.retain(|response| sessions.must_respond(session_id, response));
     FetchResponse {
@@ -213,6 +200,38 @@ async fn fetch(manager: &Arc<ReplicaManager>, sessions: &Mutex<Sessions>, reques
         responses,
         ..FetchResponse::default()
     }
+}
+
+/// Reads all partitions again after each event, until one has records or the time is up.
+async fn read_all(
+    wanted: &[(Arc<Partition>, ReadRequest)],
+    max_bytes: i32,
+    max_wait_ms: i32,
+) -> Vec<FetchableTopicResponse> {
+    let wake = Wake::new();
+    let park = |(partition, read): &(Arc<Partition>, ReadRequest)| match read.isolation {
+        Isolation::Replica => partition.park(&wake, Events::OF_FOLLOWER),
+        Isolation::ReadUncommitted | Isolation::ReadCommitted => partition.park(&wake, Events::OF_CONSUMER),
+    };
+    let _parked = Vec::from_iter(wanted.iter().map(park));
+    let read_once = || {
+        let mut budget = ReadBudget::new(1, max_bytes as usize);
+        let reads = wanted.iter().map(|(partition, read)| {
+            response(
+                partition.topic_id(),
+                partition.name().partition.0,
+                budget.read(partition, *read),
+            )
+        });
+        (Vec::from_iter(reads), budget.is_enough())
+    };
+    let waiting = async {
+        while max_wait_ms > 0 && !read_once().1 {
+            wake.woken().await;
+        }
+    };
+    let _ = time::timeout(Duration::from_millis(max_wait_ms as u64), waiting).await;
+    read_once().0
 }
 
 fn response(topic_id: Uuid, index: i32, read: Result<Read, PartitionError>) -> FetchableTopicResponse {

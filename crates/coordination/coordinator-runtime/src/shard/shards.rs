@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_io::{Io, TaskKind, ThreadHandle, end_of_turn};
+use klamm_io::{Io, TaskKind, ThreadHandle, time};
 use klamm_lifecycle::BrokerSession;
 use klamm_records::{Compression, CompressionType};
 use klamm_replica::{Partition, Wake};
@@ -204,7 +204,7 @@ impl<M: ShardMachine> PendingCall<M> {
         }
         if let RemainingStep::Append(_) = &self.remaining_step {
             // Let the requests that arrived together run first, so that their records share one batch.
-            end_of_turn().await;
+            time::yield_now().await;
             if let Some(result) = self.try_response() {
                 return result;
             }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use klamm_channels::BrokerChannels;
 use klamm_io::metrics::{Gauge, Metric};
-use klamm_io::{Backoff, Io, TaskKind, Tasks, end_of_turn, time};
+use klamm_io::{Backoff, Io, TaskKind, Tasks, time};
 use klamm_protocol::messages::write_txn_markers_request::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
 };
@@ -326,7 +326,7 @@ impl MarkerSender {
         });
         let mut submitted: Vec<_> = submitted.collect();
         // Yield as `PendingCall::response` does, so that calls submitted in the meantime share one batch with these calls.
-        end_of_turn().await;
+        time::yield_now().await;
         for (submitted, _) in &mut submitted {
             // Start all appends first, so that one coordinator's wait for replication does not delay the others.
             submitted.flush().await;

@@ -83,7 +83,7 @@ pub(crate) fn log_authentication_error(
 }
 
 fn log_failure(client: &Client, prefix: &str, message: &str, reason: Option<&str>, repetition: Repetition) {
-    let Client { host, peer, .. } = client;
+    let (host, peer) = (&client.host, &client.peer);
     let listener = &*client.listener;
     let count = repetition.count;
     let line = format_args!("Failed {prefix}authentication with {host} (channelId={peer}) ({message})");

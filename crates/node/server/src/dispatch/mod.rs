@@ -29,7 +29,7 @@ use klamm_sasl::{ScramCredential, ScramMechanism};
 use klamm_types::ErrorCode;
 
 use crate::audit::{Audit, TLS_MECHANISM};
-use crate::authorization::{Authorization, Operation, Principal, Resource};
+use crate::authorization::{Access, Authorization, Operation, Principal, Resource};
 use crate::broker::Broker;
 use crate::controller::ControllerNode;
 use crate::handlers;
@@ -89,7 +89,7 @@ impl Apis {
     /// Handles the request in `frame`, either writing its response or returning a deferred one.
     pub(crate) fn handle(
         &self,
-        client: &mut Client,
+        client: &Client,
         frame: &mut [u8],
         out: &mut ResponseBuffer,
     ) -> Result<HandlerOutcome, RequestError> {
@@ -103,7 +103,7 @@ impl Apis {
     #[cold]
     fn handle_logged(
         &self,
-        client: &mut Client,
+        client: &Client,
         frame: &mut [u8],
         out: &mut ResponseBuffer,
     ) -> Result<HandlerOutcome, RequestError> {
@@ -118,7 +118,7 @@ impl Apis {
 
     fn handle_unlogged(
         &self,
-        client: &mut Client,
+        client: &Client,
         frame: &mut [u8],
         out: &mut ResponseBuffer,
     ) -> Result<HandlerOutcome, RequestError> {
@@ -146,15 +146,15 @@ impl Apis {
             Self::Controller(node) => &node.io,
         };
         let apis = self.clone();
-        let mut client = client.clone();
+        let client = client.clone();
         let mut frame = frame.to_vec();
-        let responses = offload::run(io, move |out| apis.handle_inline(&mut client, &mut frame, out));
+        let responses = offload::run(io, move |out| apis.handle_inline(&client, &mut frame, out));
         HandlerOutcome::offload(responses)
     }
 
     fn handle_inline(
         &self,
-        client: &mut Client,
+        client: &Client,
         frame: &mut [u8],
         out: &mut ResponseBuffer,
     ) -> Result<HandlerOutcome, RequestError> {
@@ -188,18 +188,19 @@ impl Apis {
     }
 
     /// Returns the same client with its authenticated principal.
-    pub(crate) fn authenticated(&self, client: Client, principal: Principal) -> Client {
+    pub(crate) fn authenticated(&self, mut client: Client, principal: Principal) -> Client {
         if let Some(entry) = &client.entry {
             entry.record_principal(&principal.to_string());
         }
-        Client {
-            connection: client.connection,
-            software: client.software,
-            traits: client.traits,
-            expected_retries: client.expected_retries,
-            entry: client.entry,
-            ..Client::with_principal(client.listener, client.peer, principal, self.authorization())
-        }
+        client.access = Access::new(
+            self.authorization(),
+            &principal,
+            &client.host,
+            &client.listener,
+            client.peer,
+        );
+        client.principal = Arc::new(principal);
+        client
     }
 
     /// Like [`Self::authenticated`], for a client certificate. Also writes the audit event.
@@ -427,10 +428,8 @@ mod tests {
             frame::request(&request, 17, 1, None).unwrap().split_off(4)
         };
         let broker = Client::new("b".into(), "127.0.0.1:1".parse().unwrap(), None);
-        let unauthorized = Client {
-            access: Access::Nothing,
-            ..broker.clone()
-        };
+        let mut unauthorized = broker.clone();
+        unauthorized.access = Access::Nothing;
         for (client, partitions, is_inline) in [
             (&broker, 5_000, true),
             (&broker, 50_000, false),

@@ -411,14 +411,10 @@ mod tests {
         assert_eq!(epoch, 2);
         let mut session = session.lock();
         let results = [reported(0, false), reported(5, true), reported(5, false)];
-        let are_new = results.map(|result| session.record_result(&partition(0), result, None));
+        let are_new = results.map(|result| session.record_result(0, result, None));
         assert_eq!(are_new, [false, true, false]);
         // The partition that got records is served last from now on.
-        let order: Vec<i32> = session
-            .active_requests()
-            .iter()
-            .map(|(_, request)| request.partition.0)
-            .collect();
+        let order: Vec<i32> = session.list_active().map(|(_, request)| request.partition.0).collect();
         assert_eq!(order, [1, 0]);
     }
 
@@ -442,7 +438,7 @@ mod tests {
                 panic!("the session is there")
             };
             let mut session = session.lock();
-            let reports = [(); 2].map(|()| session.record_result(&partition(0), reported(5, false), None));
+            let reports = [(); 2].map(|()| session.record_result(0, reported(5, false), None));
             assert_eq!(reports, [true, false], "{epoch}");
         }
     }

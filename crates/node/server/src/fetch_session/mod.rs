@@ -13,7 +13,5 @@ mod session;
 mod subscriber;
 
 pub(crate) use cache::{FetchSessionCache, SessionRequest};
-pub(crate) use session::{
-    FetchContext, PartitionRequest, Reader, ReadyPartition, ReportedState, Slot, Subscription, TopicRef,
-};
+pub(crate) use session::{FetchContext, PartitionRequest, Reader, ReportedState, Slot, Subscription, TopicRef};
 pub(crate) use subscriber::Subscriber;

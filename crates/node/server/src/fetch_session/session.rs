@@ -9,7 +9,7 @@ use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 use klamm_authorizer::Acls;
 use klamm_io::Monotonic;
-use klamm_replica::{FetchClock, IdleFetch, Interest, Isolation, ParkGuard, Partition, ReadyQueue};
+use klamm_replica::{FetchClock, IdleFetch, Interest, Isolation, ParkGuard, Partition, ReadyQueue, ReadySlots};
 use klamm_types::{BrokerEpoch, ErrorCode, NodeId, PartitionId, TopicName, Uuid};
 use parking_lot::Mutex;
 use slab::Slab;
@@ -101,6 +101,8 @@ struct SessionPartition {
     log_start_offset: i64,
     /// The position in the serving order. A partition that returned records moves to the end, so that none starves.
     turn: u64,
+    /// The position among the partitions of the latest request. It is valid while the partition is active.
+    position: u32,
     /// Whether the last result had records.
     had_records: bool,
     /// The subscription to the partition's next change, which is present while the partition is idle.
@@ -110,18 +112,10 @@ struct SessionPartition {
 /// A session's subscription to the next change of a partition.
 #[derive(Debug)]
 pub(crate) struct Subscription {
-    pub(crate) slot: Slot,
     partition: Arc<Partition>,
     _guard: ParkGuard,
     /// Keeps a follower in sync while the partition is idle.
     pub(crate) idle_fetch: Option<IdleFetch>,
-}
-
-/// A partition that has changed since the session subscribed to it.
-#[derive(Debug)]
-pub(crate) enum ReadyPartition {
-    Active(Slot),
-    WasIdle(Slot, PartitionRequest, Arc<Partition>),
 }
 
 /// The inputs that a partition's fetch result depends on, other than the partition's own state and fetch parameters.
@@ -226,18 +220,16 @@ impl FetchSession {
         Ok(())
     }
 
-    /// Starts a request and returns the active partitions in serving order. The idle partitions are not read, but count as
-    /// fetched at `now`.
-    pub(super) fn start_request(&mut self, reader: Reader, now: Monotonic) -> Vec<(Slot, PartitionRequest)> {
+    /// Starts a request. The idle partitions are not read, but count as fetched at `now`.
+    pub(super) fn start_request(&mut self, reader: Reader, now: Monotonic) {
         if !self.reader.as_ref().is_some_and(|previous| previous.is_same(&reader)) {
             for (slot, entry) in &mut self.partitions {
                 entry.activate(slot as Slot, &mut self.active);
             }
             self.reader = Some(reader);
         }
-        self.activate_ready();
+        self.activate_ready(|_, _, _| 0);
         self.clock.advance(now);
-        self.active_requests()
     }
 
     /// Returns the limit on the wait of a consumer's request that starts `now`.
@@ -245,36 +237,38 @@ impl FetchSession {
         self.dropped.start_request(now)
     }
 
-    pub(super) fn active_requests(&self) -> Vec<(Slot, PartitionRequest)> {
-        let request = |slot: &Slot| (*slot, self.partitions[*slot as usize].request.clone());
-        self.active.values().map(request).collect()
+    /// Returns the active partitions in serving order, which becomes their order in the request.
+    pub(super) fn list_active(&mut self) -> impl Iterator<Item = (Slot, PartitionRequest)> {
+        self.active.values().enumerate().map(|(position, slot)| {
+            let entry = &mut self.partitions[*slot as usize];
+            entry.position = position as u32;
+            (*slot, entry.request.clone())
+        })
     }
 
-    /// Marks the partitions that have changed since they were subscribed to as active, and returns them.
-    pub(super) fn activate_ready(&mut self) -> Vec<ReadyPartition> {
-        let mut slots = self.ready.take();
-        slots.sort_unstable();
-        slots.dedup();
+    /// Marks the partitions that have changed since they were subscribed to as active, and returns their positions in the
+    /// request. `add` returns the position of a partition that was idle.
+    pub(super) fn activate_ready(
+        &mut self,
+        mut add: impl FnMut(Slot, &PartitionRequest, Arc<Partition>) -> usize,
+    ) -> ReadySlots {
         let activate = |slot: Slot| {
             let entry = self.partitions.get_mut(slot as usize)?;
-            Some(match entry.activate(slot, &mut self.active) {
-                Some(partition) => ReadyPartition::WasIdle(slot, entry.request.clone(), partition),
-                None => ReadyPartition::Active(slot),
-            })
+            if let Some(partition) = entry.activate(slot, &mut self.active) {
+                entry.position = add(slot, &entry.request, partition) as u32;
+            }
+            Some(entry.position)
         };
-        slots.into_iter().filter_map(activate).collect()
+        self.ready.take().into_iter().filter_map(activate).collect()
     }
 
     /// Records a partition's result, and returns whether the response must include it. With a `subscription`, the partition becomes idle.
     pub(crate) fn record_result(
         &mut self,
-        request: &PartitionRequest,
+        slot: Slot,
         reported: ReportedState,
         subscription: Option<Subscription>,
     ) -> bool {
-        let Some(slot) = self.slot_of(&request.topic, request.partition) else {
-            return false;
-        };
         let Some(entry) = self.partitions.get_mut(slot as usize) else {
             return false;
         };
@@ -310,6 +304,7 @@ impl FetchSession {
             high_watermark: reported.map_or(-1, ReportedState::retained_high_watermark),
             log_start_offset: reported.map_or(-1, |reported| reported.log_start_offset),
             turn,
+            position: 0,
             had_records: reported.is_some_and(|reported| reported.has_records),
             subscription: None,
         };
@@ -345,9 +340,8 @@ fn hash(topic: &TopicRef, partition: PartitionId) -> u64 {
 }
 
 impl Subscription {
-    pub(super) fn new(slot: Slot, partition: &Arc<Partition>, guard: ParkGuard) -> Self {
+    pub(super) fn new(partition: &Arc<Partition>, guard: ParkGuard) -> Self {
         Self {
-            slot,
             partition: partition.clone(),
             _guard: guard,
             idle_fetch: None,

@@ -129,10 +129,8 @@ mod tests {
     #[test]
     fn an_envelope_preserves_the_principal_and_host() {
         for address in ["10.0.0.7:5000", "[2001:db8::a0]:5000"] {
-            let original = Client {
-                principal: Arc::new(Principal::from_bytes(b"\0\0\x05User\x06alice\x01\0").unwrap()),
-                ..Client::new("CLIENTS".into(), address.parse().unwrap(), None)
-            };
+            let mut original = Client::new("CLIENTS".into(), address.parse().unwrap(), None);
+            original.principal = Arc::new(Principal::from_bytes(b"\0\0\x05User\x06alice\x01\0").unwrap());
             let call = Call::for_test(ApiKey::CreateTopics, 7, &original);
             let envelope = forwarder::envelope(call, |_| Ok(())).unwrap();
             let restored = original_client(&envelope, "CONTROLLER".into(), None).unwrap();

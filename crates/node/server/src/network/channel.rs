@@ -1,10 +1,10 @@
-//! The socket of one connection, with its buffers, their memory charges and its thread.
+//! The socket of one connection, with its buffers and their memory charges.
 
 use std::future::Future;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use klamm_io::{ArrivalTracker, FileReadError, Placement, Progress, Stream, time};
+use klamm_io::{FileReadError, Progress, Stream, time};
 
 use super::close_reason::CloseReason;
 use super::connection::ConnectionLimits;
@@ -23,11 +23,8 @@ pub(super) struct Channel {
     pub(super) outgoing: ResponseBuffer,
     pub(super) memory: ConnectionMemory,
     pub(super) phases: PhaseTimer,
-    /// `None` if the connection stays on its thread.
-    pub(super) placement: Option<Box<Placement>>,
     apis: Apis,
     buffered: BufferedBytes,
-    arrivals: ArrivalTracker,
 }
 
 impl Channel {
@@ -38,29 +35,8 @@ impl Channel {
             outgoing: ResponseBuffer::default(),
             memory: ConnectionMemory::new(limits.memory),
             phases: PhaseTimer::new(metrics.request_phases.as_ref()),
-            placement: None,
             apis,
             buffered: BufferedBytes::new(metrics.buffer_bytes.clone()),
-            arrivals: ArrivalTracker::default(),
-        }
-    }
-
-    /// Records a Produce or Fetch request, after which the connection may move to the shared thread.
-    pub(super) fn record_data_request(&mut self) {
-        if let Some(placement) = &mut self.placement {
-            placement.record_small_request(&mut self.stream);
-        }
-    }
-
-    pub(super) fn leave_shared_thread(&mut self) {
-        if let Some(placement) = &mut self.placement {
-            placement.return_home(&mut self.stream);
-        }
-    }
-
-    fn record_transfer(&mut self, bytes: usize) {
-        if bytes > SHARED_TRANSFER_BYTES_MAX {
-            self.leave_shared_thread();
         }
     }
 
@@ -112,8 +88,6 @@ impl Channel {
     }
 
     pub(super) fn record_read(&mut self, count: usize) {
-        self.arrivals.record_arrival();
-        self.record_transfer(count);
         self.memory.record_read(count);
         self.received.record_read();
         self.phases.arrived();
@@ -205,7 +179,6 @@ impl Channel {
         estimate: Option<MemoryReservation>,
         progress: &Progress,
     ) -> Result<(), CloseReason> {
-        self.record_transfer(self.outgoing.total_bytes());
         self.apis.count_errors(&mut self.outgoing);
         let (only, all);
         let parts = match self.outgoing.only_bytes() {
@@ -262,5 +235,3 @@ impl Channel {
 /// Buffers larger than this size are released as soon as they are empty. The size is Kafka's default maximum batch size
 /// plus headroom.
 const BUSY_BUFFER_BYTES_MAX: usize = 1024 * 1024 + 64 * 1024;
-/// A larger read or write would delay the other connections of the shared thread.
-const SHARED_TRANSFER_BYTES_MAX: usize = 128 * 1024;

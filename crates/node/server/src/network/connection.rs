@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use klamm_io::{Placement, Progress, Stream, Tasks, TurnBudget, WakeGated, record_replication, time};
+use klamm_io::{Progress, Stream, Tasks, TurnBudget, WakeGated, time};
 use klamm_protocol::ApiKey;
 
 use super::channel::Channel;
@@ -88,11 +88,9 @@ impl Connection {
     /// function, so that no outer future stores a second copy of the connection.
     pub(crate) fn serve(
         mut self,
-        placement: Option<Box<Placement>>,
         tasks: Tasks,
         failure_log: Arc<FailureLog>,
     ) -> Pin<Box<impl Future<Output = CloseReason>>> {
-        self.channel.placement = placement;
         Box::pin(async move {
             let reason = self.serve_requests(&tasks).await;
             self.client.traits.record_close();
@@ -417,11 +415,7 @@ impl Connection {
         let api = peek_api_key(frame);
         channel.phases.begin(api);
         client.traits.record_request(api);
-        if let Some(ApiKey::Produce | ApiKey::Fetch) = api {
-            channel.record_data_request();
-        }
         if apis.is_replication_fetch(frame) {
-            record_replication();
             channel.outgoing.mark_follower_fetch();
         }
         let is_charged = channel.memory.is_charged_request(frame.len());
@@ -435,7 +429,6 @@ impl Connection {
     fn become_inactive(&mut self) {
         self.permit.mark_inactive();
         self.commits = CommitQueue::default();
-        self.channel.leave_shared_thread();
         self.channel.release_buffers();
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_io::metrics::GaugeGuard;
-use klamm_io::{AcceptedConnection, Listener, NetworkThreads, Placement, TaskHandle, TaskKind, Tasks, time};
+use klamm_io::{AcceptedConnection, Listener, NetworkThreads, TaskHandle, TaskKind, Tasks, time};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
@@ -23,8 +23,6 @@ pub(crate) struct Acceptor {
     pub(crate) limits: ConnectionLimits,
     pub(crate) quotas: ConnectionQuotas,
     pub(crate) threads: Arc<NetworkThreads>,
-    /// Whether connections may move to a shared thread.
-    pub(crate) shares_threads: bool,
     pub(crate) tasks: Tasks,
     pub(crate) metrics: ListenerMetrics,
     pub(crate) failure_log: Arc<FailureLog>,
@@ -112,7 +110,6 @@ impl Acceptor {
     fn assign(&self, mut accepted: AcceptedConnection, permit: ConnectionPermit) -> TaskHandle {
         let thread = self.threads.least_loaded();
         accepted.assign_to(&thread);
-        let placement = Placement::new(&self.threads, &thread).filter(|_| self.shares_threads);
         let client = self.apis.new_client(self.name.clone(), accepted.peer_addr());
         let apis = self.apis.clone();
         let limits = self.limits.clone();
@@ -164,7 +161,7 @@ impl Acceptor {
             }
             metrics.authentications.successes.add(is_secured.into());
             let connection = Connection::new(stream, session, apis, client, limits, &metrics, permit);
-            let serving = Placement::run(placement, |placement| connection.serve(placement, tasks, failure_log));
+            let serving = connection.serve(tasks, failure_log);
             Some((serving, open, metrics))
         };
         // Boxed so that an open connection does not store the state of its handshake.
@@ -172,13 +169,13 @@ impl Acceptor {
     }
 }
 
-async fn serve_when_open<S: Future<Output = Option<CloseReason>>>(
+async fn serve_when_open<S: Future<Output = CloseReason>>(
     opening: impl Future<Output = Option<(S, GaugeGuard, ListenerMetrics)>>,
 ) {
     let Some((serving, _open, metrics)) = opening.await else {
         return;
     };
-    if let Some(CloseReason::Authentication(_)) = serving.await {
+    if let CloseReason::Authentication(_) = serving.await {
         metrics.authentications.reauthentication_failures.add(1);
     }
 }
@@ -203,7 +200,7 @@ mod tests {
         size_of::<F>()
     }
 
-    fn size_of_boxed<A, B, C, D, F: Future>(_: impl FnOnce(A, B, C, D) -> Pin<Box<F>>) -> usize {
+    fn size_of_boxed<A, B, C, F: Future>(_: impl FnOnce(A, B, C) -> Pin<Box<F>>) -> usize {
         size_of::<F>()
     }
 

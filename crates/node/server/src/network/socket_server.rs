@@ -222,10 +222,6 @@ impl SocketServer {
         quotas.add_listener(config, &name);
         let acceptor = Acceptor {
             threads: self.threads.for_requests(&apis),
-            // With several disks, one that hangs would block the clients of all others.
-            shares_threads: matches!(apis, Apis::Broker(_))
-                && config.log_dirs().len() == 1
-                && config.get(keys::KLAMM_NETWORK_THREAD_SHARING_ENABLE),
             tls,
             sasl,
             metrics: ListenerMetrics::new(&self.io.metrics, &name, self.request_phases.clone()),

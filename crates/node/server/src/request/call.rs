@@ -2,6 +2,7 @@
 //! client.
 
 use klamm_protocol::{ApiKey, Decoder, Request};
+use smallvec::SmallVec;
 
 use super::client::Client;
 use super::error::RequestError;
@@ -28,7 +29,7 @@ pub(crate) struct OwnedCall {
     version: i16,
     to: ReplyTo,
     client: Client,
-    client_id: Option<Vec<u8>>,
+    client_id: Option<SmallVec<[u8; 64]>>,
 }
 
 /// A request for an API that this listener offers, together with its undecoded body.
@@ -53,7 +54,7 @@ impl Call<'_> {
             version: self.version,
             to: self.to,
             client: self.client.clone(),
-            client_id: self.client_id.map(<[u8]>::to_vec),
+            client_id: self.client_id.map(SmallVec::from_slice),
         }
     }
 

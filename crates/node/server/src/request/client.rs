@@ -1,6 +1,7 @@
 //! The peer of a connection: its address, principal and permissions.
 
 use std::net::SocketAddr;
+use std::ops::{Deref, DerefMut};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -13,8 +14,12 @@ use super::peer_traits::PeerTraits;
 use crate::audit::Requester;
 use crate::authorization::{Access, Authorization, Principal};
 
+/// A handle, which every waiting request clones. A change copies the state if it is shared.
 #[derive(Clone, Debug)]
-pub(crate) struct Client {
+pub(crate) struct Client(Arc<ClientState>);
+
+#[derive(Clone, Debug)]
+pub(crate) struct ClientState {
     pub(crate) connection: ConnectionId,
     /// The listener that accepted the connection.
     pub(crate) listener: Arc<str>,
@@ -80,7 +85,7 @@ impl Client {
         authorization: Option<&Authorization>,
     ) -> Self {
         let host = java_address(peer);
-        Self {
+        Self(Arc::new(ClientState {
             connection: ConnectionId::new(),
             access: Access::new(authorization, &principal, &host, &listener, peer),
             listener,
@@ -91,7 +96,7 @@ impl Client {
             traits: Arc::default(),
             expected_retries: Arc::default(),
             entry: None,
-        }
+        }))
     }
 
     /// Describes this client for an audit event. `principal` may be an identity that the client has claimed but not proven.
@@ -102,6 +107,20 @@ impl Client {
             listener: &self.listener,
             client_id: None,
         }
+    }
+}
+
+impl Deref for Client {
+    type Target = ClientState;
+
+    fn deref(&self) -> &ClientState {
+        &self.0
+    }
+}
+
+impl DerefMut for Client {
+    fn deref_mut(&mut self) -> &mut ClientState {
+        Arc::make_mut(&mut self.0)
     }
 }
 

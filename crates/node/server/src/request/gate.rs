@@ -79,10 +79,8 @@ mod tests {
             ..Default::default()
         };
         let check = |access: Access, version: i16, expected: Option<(i16, usize)>| {
-            let client = Client {
-                access,
-                ..Client::new("PLAINTEXT".into(), SocketAddr::from((Ipv4Addr::LOCALHOST, 1)), None)
-            };
+            let mut client = Client::new("PLAINTEXT".into(), SocketAddr::from((Ipv4Addr::LOCALHOST, 1)), None);
+            client.access = access;
             let call = Call::for_test(ApiKey::ElectLeaders, version, &client);
             let body = request.to_bytes(version).unwrap();
             let gate = ClusterGate(Operation::Alter);

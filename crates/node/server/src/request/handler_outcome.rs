@@ -6,6 +6,7 @@ use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use futures_util::FutureExt;
 use klamm_protocol::Message;
 use pin_project_lite::pin_project;
 
@@ -46,7 +47,16 @@ impl HandlerOutcome {
         to: ReplyTo,
         response: impl Future<Output = Result<R, RequestError>> + Send + 'static,
     ) -> Self {
-        Self::waiting(Wait::Plain, SingleResponse { to, response })
+        let write =
+            move |response: Result<R, RequestError>| move |out: &mut ResponseBuffer| Ok(out.reply(to, &response?)?);
+        Self::defer_writing(response.map(write))
+    }
+
+    /// Responds with the function that `writer` returns.
+    pub(crate) fn defer_writing<W: FnOnce(&mut ResponseBuffer) -> Result<(), RequestError>>(
+        writer: impl Future<Output = W> + Send + 'static,
+    ) -> Self {
+        Self::waiting(Wait::Plain, SingleResponse { writer })
     }
 
     /// Responds with the output of `replies`, which may be several responses, a response with file regions, or a response
@@ -205,9 +215,8 @@ struct LoggedReply {
 
 pin_project! {
     struct SingleResponse<F> {
-        to: ReplyTo,
         #[pin]
-        response: F,
+        writer: F,
     }
 }
 
@@ -218,19 +227,17 @@ pin_project! {
     }
 }
 
-impl<R, F> PollReply for SingleResponse<F>
+impl<F> PollReply for SingleResponse<F>
 where
-    R: Message,
-    F: Future<Output = Result<R, RequestError>> + Send,
+    F: Future<Output: FnOnce(&mut ResponseBuffer) -> Result<(), RequestError>> + Send,
 {
     fn poll_reply(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
         out: &mut ResponseBuffer,
     ) -> Poll<Result<HandlerOutcome, RequestError>> {
-        let this = self.project();
-        let response = ready!(this.response.poll(context))?;
-        out.reply(*this.to, &response)?;
+        let write = ready!(self.project().writer.poll(context));
+        write(out)?;
         Poll::Ready(Ok(HandlerOutcome::Done))
     }
 }

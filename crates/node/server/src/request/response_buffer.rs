@@ -4,12 +4,14 @@
 //! batches go from the page cache to the socket, unless they are in the tail cache. Several responses are sent in one
 //! write.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_io::{FileHandle, FileReadError, Part};
-use klamm_log::FileRegion;
+use klamm_log::{ColdRead, FileRegion};
 use klamm_protocol::{ApiKey, EncodeError, Encoder, Message};
 use klamm_types::Uuid;
+use smallvec::SmallVec;
 
 use super::response_errors::ResponseErrors;
 
@@ -70,6 +72,7 @@ struct PlacedRegion {
     position: u64,
     len: u64,
     directory: Option<Uuid>,
+    _cold_read: Option<Arc<ColdRead>>,
 }
 
 impl ResponseBuffer {
@@ -121,7 +124,8 @@ impl ResponseBuffer {
         }
         let Some(first) = splices.first() else { return Ok(()) };
         // Records from the tail cache are inserted between the encoded fields, so that the response is sent as one buffer.
-        let fields = self.bytes.split_off(first.position);
+        let fields = SmallVec::<[u8; 4 * USUAL_REPLY_BYTES_MAX]>::from_slice(&self.bytes[first.position..]);
+        self.bytes.truncate(first.position);
         let mut copied = 0;
         for splice in &splices {
             let end = splice.position - first.position;
@@ -148,6 +152,7 @@ impl ResponseBuffer {
             position: region.position,
             len: u64::from(region.len),
             directory: *directory,
+            _cold_read: region.cold_read.clone(),
         });
     }
 
@@ -239,11 +244,6 @@ impl ResponseBuffer {
 
     pub(crate) fn size(&self) -> usize {
         self.bytes.len()
-    }
-
-    /// Returns the number of bytes to send, including file regions.
-    pub(crate) fn total_bytes(&self) -> usize {
-        self.bytes.len() + self.region_bytes
     }
 
     /// Returns the memory that the responses occupy, excluding the contents of file regions.

@@ -88,10 +88,8 @@ mod tests {
             controller.quorum.bootstrap.servers=localhost:9093";
         let node = NodeConfig::from_properties(&Properties::parse_text(properties).unwrap(), &[]).unwrap();
         let check = |listener: &str, principal: Principal, origin: Origin, expected: bool| {
-            let client = Client {
-                principal: Arc::new(principal.clone()),
-                ..Client::new(listener.into(), SocketAddr::from((Ipv4Addr::LOCALHOST, 1)), None)
-            };
+            let mut client = Client::new(listener.into(), SocketAddr::from((Ipv4Addr::LOCALHOST, 1)), None);
+            client.principal = Arc::new(principal.clone());
             let call = Call::for_test(ApiKey::RenewDelegationToken, 2, &client);
             let allowed = TokenAccess::check(call, &node, origin).is_ok();
             assert_eq!(allowed, expected, "{principal} by {listener}, {origin:?}");

@@ -83,13 +83,12 @@ impl<'a> Session<'a> {
         may_replicate.map_err(|_| ErrorCode::TOPIC_AUTHORIZATION_FAILED)
     }
 
-    /// Reports a follower's fetch positions to the partition leaders.
-    pub(crate) fn record_follower_fetches<'p>(
+    /// Returns the function that reports a follower's fetch position to a partition's leader.
+    pub(crate) fn follower_fetch_recorder(
         &self,
-        fetches: impl IntoIterator<Item = (&'p Partition, ReplicaFetch, &'p ReadRequest)>,
         clock: Option<&FetchClock>,
-    ) -> Vec<Result<FetchDecision, PartitionError>> {
-        self.resources().replicas.isr().record_fetches(fetches, clock)
+    ) -> impl Fn(&Partition, ReplicaFetch, &ReadRequest) -> Result<FetchDecision, PartitionError> {
+        self.resources().replicas.isr().fetch_recorder(clock)
     }
 
     /// Reports the arrival of a follower's fetch request, which may wait for up to `max_wait`.
@@ -209,7 +208,7 @@ impl Resources {
         &self,
         blocking: Blocking,
         partition: &Partition,
-        region: &FileRegion,
+        region: &mut FileRegion,
     ) -> Result<(), PartitionError> {
         self.replicas.check_region(blocking, partition, region)
     }

@@ -13,7 +13,7 @@ use crate::partition_dir::PartitionDir;
 use crate::region::{FileRegion, LayoutVersion, SegmentExtent};
 use crate::segment::{BatchLocation, Segment};
 use crate::tail_cache::TAIL_BYTES_MAX;
-use crate::transaction_index::{self, AbortedTxn};
+use crate::transaction_index::{AbortedTxn, TransactionIndex};
 
 /// The segments of a log, and the offsets that limit fetches and ListOffsets lookups.
 #[derive(Debug)]
@@ -80,7 +80,7 @@ pub struct ReadSearch {
     /// The end offset of the last of `segments`.
     next_offset: Offset,
     /// The active segment's aborted transactions. Set only for `read_committed` reads.
-    aborted: Option<Vec<AbortedTxn>>,
+    aborted: Option<TransactionIndex>,
 }
 
 impl ReadSearch {
@@ -135,18 +135,9 @@ impl ReadSearch {
         self.next_offset
     }
 
-    fn aborted_txns(&self, first: usize, upper: Offset, active: &[AbortedTxn]) -> Result<Vec<AbortedTxn>> {
-        let mut found = Vec::new();
-        for segment in self.segments.iter().skip(first) {
-            if segment
-                .transactions
-                .collect(&self.dir, self.request.from, upper, &mut found)?
-            {
-                return Ok(found);
-            }
-        }
-        transaction_index::collect(active, self.request.from, upper, &mut found);
-        Ok(found)
+    fn aborted_txns(&self, first: usize, upper: Offset, active: &TransactionIndex) -> Result<Vec<AbortedTxn>> {
+        let searched = self.segments.iter().skip(first).map(|segment| &segment.transactions);
+        collect_aborted_txns(&self.dir, searched.chain([active]), self.request.from, upper)
     }
 }
 
@@ -204,8 +195,10 @@ impl LogReader<'_> {
             layout_version: self.segments.layout_version(),
             now: self.dir.env.clock.wall(),
         };
-        let active_aborted = || self.segments.active_aborted_txns(self.dir, from);
-        let aborted = || is_committed.then(|| active_aborted().map(<[_]>::to_vec)).transpose();
+        let transactions = &self.segments.active.transactions;
+        // Load the entries first, because the file may grow during the search.
+        let share = || transactions.entries(self.dir).map(|_| transactions.reopen());
+        let aborted = || is_committed.then(share).transpose();
         if first < self.segments.sealed().len() {
             return Ok(ReadStart::Search(ReadSearch {
                 dir: self.dir.clone(),
@@ -246,7 +239,8 @@ impl LogReader<'_> {
             region.tail = Some(self.segments.active.tail(self.dir));
         }
         // The bound needs an index search, and matters only if a transaction was aborted at or after `from`.
-        if is_committed && !active_aborted()?.is_empty() {
+        let has_later_abort = |entries: &[AbortedTxn]| entries.last().is_some_and(|last| last.last_offset >= from);
+        if is_committed && has_later_abort(transactions.entries(self.dir)?) {
             let upper = offset_bound(self.dir, &self.segments.active, region_end)?.unwrap_or(self.log_end_offset);
             info.aborted = self.collect_aborted_txns(from, upper)?;
         }
@@ -300,15 +294,9 @@ impl LogReader<'_> {
 
     /// Returns the aborted transactions that have records in `from..upper`.
     pub fn collect_aborted_txns(&self, from: Offset, upper: Offset) -> Result<Vec<AbortedTxn>> {
-        let mut found = Vec::new();
-        if let Some(first) = self.segments.index_of(from) {
-            for segment in self.segments.iter_from(first) {
-                if segment.transactions.collect(self.dir, from, upper, &mut found)? {
-                    break;
-                }
-            }
-        }
-        Ok(found)
+        let first = self.segments.index_of(from).into_iter();
+        let segments = first.flat_map(|first| self.segments.iter_from(first));
+        collect_aborted_txns(self.dir, segments.map(|segment| &segment.transactions), from, upper)
     }
 
     /// Returns the index of the first segment that may contain the offset, or an error if the offset is outside the log.
@@ -366,6 +354,7 @@ fn region_from(
         position: u64::from(found.position),
         tail: None,
         len,
+        cold_read: None,
         layout_version: request.layout_version,
         read_ahead: (!is_just_written).then(|| segment.read_ahead().clone()),
     };
@@ -376,6 +365,22 @@ fn region_from(
         aborted: Vec::new(),
     };
     Ok((info, region_end))
+}
+
+/// Returns the aborted transactions in consecutive `indexes` that have records in `from..upper`.
+fn collect_aborted_txns<'a>(
+    dir: &PartitionDir,
+    indexes: impl Iterator<Item = &'a TransactionIndex>,
+    from: Offset,
+    upper: Offset,
+) -> Result<Vec<AbortedTxn>> {
+    let mut found = Vec::new();
+    for index in indexes {
+        if index.collect(dir, from, upper, &mut found)? {
+            break;
+        }
+    }
+    Ok(found)
 }
 
 /// Returns an upper bound on the offsets before `position`, if the segment's index provides one.

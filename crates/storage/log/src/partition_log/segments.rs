@@ -16,7 +16,6 @@ use crate::region::{FileRegion, LayoutVersion};
 use crate::scrubbing::Corruption;
 use crate::segment::{Segment, SegmentOptions};
 use crate::transaction_checksums::TransactionChecksums;
-use crate::transaction_index::AbortedTxn;
 
 #[derive(Debug)]
 pub struct LogSegments {
@@ -284,13 +283,6 @@ impl LogSegments {
             segment_index,
             position,
         }
-    }
-
-    /// Returns the active segment's aborted transactions that end at or after `from`.
-    pub(super) fn active_aborted_txns(&self, dir: &PartitionDir, from: Offset) -> Result<&[AbortedTxn]> {
-        let entries = self.active.transactions.entries(dir)?;
-        let first = entries.partition_point(|entry| entry.last_offset < from);
-        Ok(entries.get(first..).unwrap_or_default())
     }
 
     pub(super) fn transaction_checksums(&self) -> &TransactionChecksums {

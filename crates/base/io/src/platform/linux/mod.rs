@@ -12,4 +12,4 @@ pub(crate) use file::*;
 pub(crate) use page_cache::{dirty_bytes_max, is_cached};
 pub use process::*;
 pub(crate) use socket::*;
-pub(crate) use syscalls::{count_preemptions, set_time_slice};
+pub(crate) use syscalls::set_time_slice;

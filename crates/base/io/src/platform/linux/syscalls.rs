@@ -2,7 +2,6 @@
 #![allow(unsafe_code)]
 
 use std::io;
-use std::mem::MaybeUninit;
 use std::ops::Range;
 use std::os::fd::{AsFd, AsRawFd};
 use std::time::Duration;
@@ -57,17 +56,6 @@ pub(super) fn cached_pages(file: impl AsFd, range: &Range<u64>) -> io::Result<u6
     } else {
         Err(io::Error::last_os_error())
     }
-}
-
-/// Returns how often the calling thread has lost its core while it could still run, or 0 if the kernel does not report that.
-pub(crate) fn count_preemptions() -> u64 {
-    let mut usage = MaybeUninit::<libc::rusage>::zeroed();
-    // SAFETY: the kernel writes only the structure, which outlives the call. It consists of integers, so zeros are valid too.
-    let usage = unsafe {
-        libc::getrusage(libc::RUSAGE_THREAD, usage.as_mut_ptr());
-        usage.assume_init()
-    };
-    u64::try_from(usage.ru_nivcsw).unwrap_or(0)
 }
 
 /// Sets the scheduler time slice of the calling thread (0.1 to 100 ms) with `sched_setattr`.

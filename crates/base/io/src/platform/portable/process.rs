@@ -46,11 +46,6 @@ pub(crate) fn memory_limit() -> Option<u64> {
 /// Does nothing, because POSIX `setpriority` applies to the whole process.
 pub(crate) fn lower_priority() {}
 
-/// Returns 0, because POSIX counts preemptions only for the whole process. Network threads therefore never pause.
-pub(crate) fn count_preemptions() -> u64 {
-    0
-}
-
 pub(crate) fn set_time_slice(_: Duration) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }

@@ -93,26 +93,24 @@ impl IsrTracker {
             .count()
     }
 
-    /// Records a follower's fetch positions. Call this once per partition, before reading. If a partition gets an error,
-    /// return that error in the fetch response. `clock` belongs to the request's fetch session, if the request has a
-    /// session.
-    pub fn record_fetches<'a>(
+    /// Returns the function that records a follower's fetch position in one partition of a request. Call it once per partition,
+    /// before reading, and return its error in the fetch response. `clock` belongs to the request's fetch session, if there is one.
+    pub fn fetch_recorder(
         &self,
-        fetches: impl IntoIterator<Item = (&'a Partition, ReplicaFetch, &'a ReadRequest)>,
         clock: Option<&FetchClock>,
-    ) -> Vec<Result<FetchDecision, PartitionError>> {
+    ) -> impl Fn(&Partition, ReplicaFetch, &ReadRequest) -> Result<FetchDecision, PartitionError> {
         let active = self.cluster.active_brokers();
         let lag_max = self.lag_max();
         let now = self.context.io.clock.monotonic();
         let excluded = self.excluded.load();
-        let rules = SyncRules {
-            now,
-            lag_max,
-            active: &active,
-            excluded: &excluded,
-            cluster: &self.cluster,
-        };
-        let record = |(partition, fetch, request): (&Partition, ReplicaFetch, &ReadRequest)| {
+        move |partition, fetch, request| {
+            let rules = SyncRules {
+                now,
+                lag_max,
+                active: &active,
+                excluded: &excluded,
+                cluster: &self.cluster,
+            };
             let (change, idle) = partition.record_fetch(fetch, request, &rules, clock)?;
             self.request_change(change);
             let throttle = &self.throttles.leader;
@@ -122,8 +120,7 @@ impl IsrTracker {
             } else {
                 FetchDecision::Serve(idle)
             })
-        };
-        fetches.into_iter().map(record).collect()
+        }
     }
 
     /// Records a fetch request of a follower that runs Klamm, even if all its partitions are idle.

@@ -5,8 +5,8 @@
 //! only that partition. There is no purgatory to scan: the cost of an event is proportional to the number of requests
 //! parked on that partition.
 //!
-//! A fetch session outlives its requests, so it subscribes to its partitions instead. An event puts the partition on the
-//! session's [`ReadyQueue`] and ends the subscription, so that an abandoned session does not slow down later appends.
+//! A fetch subscribes to its partitions instead, because its session can outlive it. An event puts the partition on the
+//! fetch's [`ReadyQueue`] and ends the subscription, so that an abandoned session does not slow down later appends.
 //!
 //! The members of a share group compete for the same records, so their requests wait in a queue, and the queue is parked on
 //! the partition. An event wakes the request that has waited longest. That request wakes the next request if it does not
@@ -20,6 +20,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
+use smallvec::SmallVec;
 use tokio::sync::Notify;
 
 use crate::partition::waiting::ready_queue::ReadyQueue;
@@ -224,8 +225,8 @@ impl Wake {
     }
 
     /// Takes the slots that had events since the last call, in ascending order.
-    pub fn take_ready(&self) -> Vec<usize> {
-        let mut ready = Vec::new();
+    pub fn take_ready(&self) -> SmallVec<[usize; 8]> {
+        let mut ready = SmallVec::new();
         for (index, word) in self.0.words().enumerate() {
             let mut bits = word.swap(0, Ordering::AcqRel);
             while bits != 0 {
@@ -455,10 +456,10 @@ mod tests {
             partitions[slot].wake(Event::HighWatermark);
         }
         partitions[3].wake(Event::End);
-        assert_eq!(wake.take_ready(), [2, 64, 129]);
-        assert_eq!(wake.take_ready(), [0; 0]);
+        assert_eq!(wake.take_ready()[..], [2, 64, 129]);
+        assert_eq!(wake.take_ready()[..], [0; 0]);
         partitions[3].wake(Events::of(&[Event::End, Event::HighWatermark]));
-        assert_eq!(wake.take_ready(), [3]);
+        assert_eq!(wake.take_ready()[..], [3]);
         drop(parked);
         assert!(partitions.iter().all(|partition| partition.count() == 0));
     }
@@ -531,18 +532,18 @@ mod tests {
         let [first, second, third, fourth] = requests;
         partition.wake(Event::HighWatermark);
         drop(first);
-        assert_eq!(second.0.take_ready(), [0]);
+        assert_eq!(second.0.take_ready()[..], [0]);
         // The request is dropped during its check.
         second.1.start_check();
         drop(second);
-        assert_eq!(third.0.take_ready(), [0]);
+        assert_eq!(third.0.take_ready()[..], [0]);
         // An event during a check causes another check.
         third.1.start_check();
         partition.wake(Event::HighWatermark);
         third.1.finish_check(false);
-        assert_eq!(third.0.take_ready(), [0]);
+        assert_eq!(third.0.take_ready()[..], [0]);
         drop(third);
-        assert_eq!(fourth.0.take_ready(), [0]);
+        assert_eq!(fourth.0.take_ready()[..], [0]);
         fourth.1.start_check();
         fourth.1.finish_check(true);
         drop(fourth);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use smallvec::SmallVec;
 use tokio::sync::Notify;
 
 /// The slot numbers of a fetch session's partitions that had an event. All clones share the same queue.
@@ -11,10 +12,13 @@ use tokio::sync::Notify;
 #[derive(Clone, Debug, Default)]
 pub struct ReadyQueue(Arc<SharedQueue>);
 
+/// The slots that had an event. A wakeup usually concerns few, which need no allocation.
+pub type ReadySlots = SmallVec<[u32; 8]>;
+
 #[derive(Debug, Default)]
 struct SharedQueue {
     notify: Notify,
-    slots: Mutex<Vec<u32>>,
+    slots: Mutex<ReadySlots>,
 }
 
 impl ReadyQueue {
@@ -27,9 +31,12 @@ impl ReadyQueue {
         self.0.slots.lock().push(slot);
     }
 
-    /// Takes the slots that had events since the last call. A slot may occur more than once.
-    pub fn take(&self) -> Vec<u32> {
-        std::mem::take(&mut self.0.slots.lock())
+    /// Takes the slots that had events since the last call, in ascending order.
+    pub fn take(&self) -> ReadySlots {
+        let mut slots = std::mem::take(&mut *self.0.slots.lock());
+        slots.sort_unstable();
+        slots.dedup();
+        slots
     }
 
     /// Waits for the first urgent event since the last call, or returns immediately if one has occurred.

@@ -88,7 +88,7 @@ mod tests {
             for session in &sessions {
                 let _subscription = partition.subscribe(session, 7, Interest::OF_FOLLOWER);
                 partition.wake(Event::End);
-                assert_eq!(session.take(), [7]);
+                assert_eq!(session.take()[..], [7]);
             }
         };
         batch_fetch_wakeups(|| {

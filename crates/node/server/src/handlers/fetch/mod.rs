@@ -11,32 +11,20 @@
 //! stalls producers on the same thread. A partition whose records are being downloaded from remote storage is like one that
 //! has no records yet, except that an otherwise empty fetch waits for at least `remote.fetch.max.wait.ms`.
 
+mod partition;
 mod read;
 mod request;
 mod response;
 
-use std::sync::Arc;
-
 use klamm_protocol::Decoder;
 use klamm_protocol::messages::fetch_request::FetchRequestRef;
-use klamm_replica::PartitionError;
 
-use crate::broker::Broker;
-use crate::error_code::map_partition_error;
 use crate::request::{HandlerOutcome, RequestError, ResponseBuffer};
 use crate::session::Session;
-use read::{Fetch, Unstarted, prepare};
+use partition::PartitionFetch;
+use read::Fetch;
 pub(crate) use request::follower;
-use response::{FetchResults, PartitionResult, respond, respond_error};
-
-/// The state of a fetch with a deferred response.
-enum PendingFetch {
-    /// The fetch has not read anything yet, because even its first read may block on disk I/O.
-    Unstarted(Fetch<Unstarted>),
-    Waiting(Fetch),
-    /// The read is complete, but its data must still be loaded into the page cache.
-    Done(FetchResults),
-}
+use response::{respond, respond_error};
 
 pub(crate) fn handle(
     session: &Session<'_>,
@@ -48,70 +36,36 @@ pub(crate) fn handle(
     if follower(&request).is_some() {
         out.mark_follower_fetch();
     }
-    let fetch = match prepare(session, &request) {
+    let mut fetch = match Fetch::prepare(session, &request) {
         Ok(fetch) => fetch,
         Err(error) => {
             respond_error(call.to, error, out)?;
             return Ok(HandlerOutcome::Done);
         }
     };
-    if fetch.may_block_on_disk() {
-        return Ok(respond_later(session, PendingFetch::Unstarted(fetch)));
-    }
-    let fetch = fetch.read_all();
-    if !fetch.is_enough() {
-        return Ok(respond_later(session, PendingFetch::Waiting(fetch)));
-    }
-    let results = fetch.finish(session);
-    if !results.fetched.iter().all(PartitionResult::is_cached) {
-        return Ok(respond_later(session, PendingFetch::Done(results)));
-    }
-    respond(session, results, out)?;
-    Ok(HandlerOutcome::Done)
-}
-
-fn respond_later(session: &Session<'_>, results: PendingFetch) -> HandlerOutcome {
-    let broker = session.broker.clone();
-    let call = session.call.to_owned();
-    HandlerOutcome::defer_responses(async move {
-        let session = Session::new(&broker, call.as_call());
-        let mut results = match results {
-            PendingFetch::Unstarted(fetch) => {
-                let fetch = broker.io.disk_threads.read_cold(move || fetch.read_all()).await;
-                if fetch.is_enough() {
-                    fetch.finish(&session)
-                } else {
-                    fetch.wait(&session).await
-                }
-            }
-            PendingFetch::Done(results) => results,
-            PendingFetch::Waiting(fetch) => fetch.wait(&session).await,
-        };
-        load_and_verify(&broker, &mut results.fetched).await;
-        let mut reply = ResponseBuffer::default();
-        respond(&session, results, &mut reply)?;
-        Ok(reply)
-    })
-}
-
-/// Loads uncached file regions into the page cache on disk threads and verifies them, because data may have been corrupted
-/// on disk. Data that kernel readahead has already cached is not verified here; only the client and the scrubber check that
-/// data.
-async fn load_and_verify(broker: &Arc<Broker>, fetched: &mut [PartitionResult]) {
-    for fetched in fetched {
-        let cold = fetched.region().filter(|region| !region.is_ready());
-        let Some((region, partition)) = cold.and_then(|region| Some((region.clone(), fetched.partition.clone()?)))
-        else {
-            continue;
-        };
-        let checker = broker.clone();
-        let checked = partition.clone();
-        let check = move |blocking| checker.resources.check_region(blocking, &checked, &region);
-        if let Err(error) = broker.io.disk_threads.read_cold_blocking(check).await {
-            if let PartitionError::Log(error) = &error {
-                broker.resources.report_log_error(&partition, error);
-            }
-            fetched.read = Err(map_partition_error(&error));
+    let is_cold = fetch.may_block_on_disk();
+    if !is_cold {
+        fetch.read_all();
+        if fetch.is_enough() && fetch.partitions.iter().all(PartitionFetch::is_cached) {
+            respond(session, fetch, out)?;
+            return Ok(HandlerOutcome::Done);
         }
     }
+    let broker = session.broker.clone();
+    let call = call.to_owned();
+    Ok(HandlerOutcome::defer_writing(async move {
+        if is_cold {
+            let read = move || {
+                fetch.read_all();
+                fetch
+            };
+            // Boxed to keep the future of a waiting fetch small.
+            fetch = Box::pin(broker.io.disk_threads.read_cold(read)).await;
+        }
+        if !fetch.is_enough() {
+            fetch.wait(&broker).await;
+        }
+        fetch.load_and_verify(&broker).await;
+        move |out: &mut ResponseBuffer| Ok(respond(&Session::new(&broker, call.as_call()), fetch, out)?)
+    }))
 }

@@ -1,397 +1,278 @@
 //! Reads the partitions of a fetch, and waits for more data.
 
-use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_io::time;
 use klamm_protocol::messages::fetch_request::FetchRequestRef;
-use klamm_replica::{
-    FetchDecision, Isolation, MultiRead, Partition, PartitionError, Read, ReadLimits, ReadRequest, ReplicaFetch,
-    batch_fetch_wakeups,
-};
+use klamm_replica::{FetchDecision, Interest, Isolation, ReadBudget, ReplicaFetch, batch_fetch_wakeups};
 use klamm_types::{ErrorCode, NodeId, Offset};
 
+use super::partition::PartitionFetch;
 use super::request::{Follower, ReadOptions, crosses_racks, follower, resolve_session};
-use super::response::{FetchResults, PartitionResult, is_unknown};
-use crate::authorization::Operation;
-use crate::error_code::{Failure, map_partition_error};
-use crate::fetch_session::{
-    FetchContext, PartitionRequest, Reader, ReadyPartition, Slot, Subscriber, Subscription, TopicRef,
-};
+use crate::broker::Broker;
+use crate::error_code::map_partition_error;
+use crate::fetch_session::{FetchContext, PartitionRequest, Reader, Subscriber};
 use crate::session::Session;
 
-/// The state of one fetch request, from its first read to its last.
-pub(super) struct Fetch<R = MultiRead> {
-    context: FetchContext,
-    /// The link to the fetch session, which is present only for an incremental request.
+/// The state of one fetch request, from its first read to its response.
+pub(super) struct Fetch {
+    pub(super) context: FetchContext,
+    /// The link to the fetch session. A request without a session gets one only when it waits.
     subscriber: Option<Subscriber>,
-    /// The partitions that this request reads from the local log, in the same order as in `reading`.
-    visits: Vec<Visit>,
-    options: ReadOptions,
-    reading: R,
-    /// The results of the partitions that are not read from the local log. Unknown partitions come last in the response and
-    /// do not end the wait for the other partitions. Otherwise, a client that has not yet seen a topic deletion would fetch
-    /// in a busy loop.
-    completed: Vec<PartitionResult>,
+    /// The partitions in serving order. An idle partition of the session joins them when it changes.
+    pub(super) partitions: Vec<PartitionFetch>,
+    pub(super) options: ReadOptions,
+    budget: ReadBudget,
     max_wait: Duration,
     /// The quota throttle time. A throttled fetch reads nothing.
-    throttle_ms: i32,
-    crosses_racks: Option<bool>,
+    pub(super) throttle_ms: i32,
+    /// Whether the reader is in another rack, or `None` if either rack is unknown.
+    pub(super) crosses_racks: Option<bool>,
 }
 
-/// A local partition and what to read from it.
-type LocalRead = (Arc<Partition>, ReadRequest);
-/// The limits and partitions of a fetch before its first read.
-pub(super) type Unstarted = (ReadLimits, Vec<LocalRead>);
+impl Fetch {
+    /// Resolves the fetch session and looks up the partitions to read. A returned error is the top-level error of the response.
+    pub(super) fn prepare(session: &Session<'_>, request: &FetchRequestRef<'_>) -> Result<Self, ErrorCode> {
+        let follower = follower(request);
+        let (context, named) = resolve_session(session, request, follower.is_some())?;
+        let (throttle_ms, quota_bytes) = if follower.is_some() || session.is_inspection() {
+            (0, i32::MAX)
+        } else {
+            session.broker.quotas.check_fetch_quota(session.call)
+        };
+        let options = ReadOptions::new(request, session.call.version);
+        let near = session.brokers_in_client_rack(request.rack_id);
+        let new = |(slot, request)| PartitionFetch::new(slot, request, None);
+        let (subscriber, partitions) = match &context {
+            _ if throttle_ms > 0 => (None, Vec::new()),
+            FetchContext::Incremental {
+                session: shared, epoch, ..
+            } => {
+                let reader = Reader {
+                    connection: session.call.client.connection,
+                    acls: session.acls(),
+                    version: session.call.version,
+                    isolation: options.isolation,
+                    follower,
+                    near: near.clone(),
+                };
+                let now = session.broker.io.clock.monotonic();
+                let (subscriber, active) = Subscriber::start(shared, *epoch, reader, now, new);
+                (Some(subscriber), active)
+            }
+            FetchContext::Sessionless | FetchContext::Full { .. } => (None, (0..).zip(named).map(new).collect()),
+        };
+        session.broker.metrics.fetch_visits.add(partitions.len() as u64);
+        let broker_limit = session.broker.fetch_max_bytes.min(quota_bytes);
+        let max_bytes = request.max_bytes.min(broker_limit).max(0);
+        let max_wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
+        // A consumer that sets `fetch.min.bytes` wants few responses rather than early ones.
+        let wants_latency = |_: &Duration| request.min_bytes <= 1;
+        let session_wait_max = subscriber.as_ref().and_then(Subscriber::wait_max).filter(wants_latency);
+        let mut fetch = Self {
+            context,
+            subscriber,
+            partitions,
+            options,
+            budget: ReadBudget::new(size(request.min_bytes.min(max_bytes)), size(max_bytes)),
+            max_wait: max_wait.min(session_wait_max.unwrap_or(max_wait)),
+            throttle_ms,
+            crosses_racks: crosses_racks(session, request),
+        };
+        fetch.locate(session, &near);
+        if let Some(follower) = follower {
+            batch_fetch_wakeups(|| fetch.record_positions(session, follower));
+        }
+        Ok(fetch)
+    }
 
-/// A partition that this request reads.
-struct Visit {
-    request: PartitionRequest,
-    subscription: Option<Subscription>,
-    /// Whether the partition changed while the fetch was waiting. Such a partition stays active in the session, because the
-    /// next request must record a follower's position or redirect a consumer.
-    had_event: bool,
-}
-
-/// Resolves the fetch session and looks up the partitions to read. A returned error is the top-level error of the response.
-pub(super) fn prepare(session: &Session<'_>, request: &FetchRequestRef<'_>) -> Result<Fetch<Unstarted>, ErrorCode> {
-    let follower = follower(request);
-    let (context, named) = resolve_session(session, request, follower.is_some())?;
-    let (throttle_ms, quota_bytes) = if follower.is_some() || session.is_inspection() {
-        (0, i32::MAX)
-    } else {
-        session.broker.quotas.check_fetch_quota(session.call)
-    };
-    let options = ReadOptions::new(request, session.call.version);
-    let near = session.brokers_in_client_rack(request.rack_id);
-    let (subscriber, requests) = match &context {
-        _ if throttle_ms > 0 => (None, Vec::new()),
-        FetchContext::Incremental {
-            session: shared, epoch, ..
-        } => {
-            let reader = Reader {
-                connection: session.call.client.connection,
-                acls: session.acls(),
-                version: session.call.version,
-                isolation: options.isolation,
-                follower,
-                near: near.clone(),
+    /// Resolves each partition to a local log, an error, or a preferred read replica among the `near` brokers.
+    fn locate(&mut self, session: &Session<'_>, near: &[NodeId]) {
+        for one in &mut self.partitions {
+            let partition = match one.locate(session, self.options) {
+                Ok(partition) => partition,
+                Err(code) => {
+                    one.complete(Err(code.into()));
+                    continue;
+                }
             };
-            let now = session.broker.io.clock.monotonic();
-            let (subscriber, active) = Subscriber::start(shared, *epoch, reader, now);
-            (Some(subscriber), active)
+            one.subscription = (self.subscriber.as_ref()).map(|subscriber| subscriber.subscribe(one.slot, &partition));
+            match partition.redirect(&self.options.read_request(&one.request), near) {
+                Some(redirected) => one.complete(Ok(redirected)),
+                None => one.partition = Some(partition),
+            }
         }
-        FetchContext::Sessionless | FetchContext::Full { .. } => (None, (0..).zip(named).collect()),
-    };
-    session.broker.metrics.fetch_visits.add(requests.len() as u64);
-    let broker_limit = session.broker.fetch_max_bytes.min(quota_bytes);
-    let max_bytes = request.max_bytes.min(broker_limit).max(0);
-    let limits = ReadLimits {
-        min_bytes: size(request.min_bytes.min(max_bytes)),
-        max_bytes: size(max_bytes),
-    };
-    let max_wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
-    // A consumer that sets `fetch.min.bytes` wants few responses rather than early ones.
-    let wants_latency = |_: &Duration| request.min_bytes <= 1;
-    let session_wait_max = subscriber.as_ref().and_then(Subscriber::wait_max).filter(wants_latency);
-    let mut fetch = Fetch {
-        context,
-        subscriber,
-        visits: Vec::with_capacity(requests.len()),
-        options,
-        reading: (limits, Vec::with_capacity(requests.len())),
-        completed: Vec::new(),
-        max_wait: max_wait.min(session_wait_max.unwrap_or(max_wait)),
-        throttle_ms,
-        crosses_racks: crosses_racks(session, request),
-    };
-    for (slot, request) in requests {
-        fetch.add(session, slot, request, &near);
-    }
-    if let Some(follower) = follower {
-        klamm_io::record_replication();
-        batch_fetch_wakeups(|| fetch.record_positions(session, follower));
-    }
-    // Partitions that exist come first.
-    fetch.completed.sort_by_key(PartitionResult::is_unknown);
-    Ok(fetch)
-}
-
-impl Visit {
-    /// Returns whether the client has received all records that it may read, so that its next result can differ only after
-    /// the partition changes.
-    fn is_up_to_date(&self, read: &Read, isolation: Isolation) -> bool {
-        let offset = Offset(self.request.fetch_offset);
-        let is_at_end = match isolation {
-            Isolation::Replica => (self.subscription.as_ref()).is_some_and(|one| one.idle_fetch.is_some()),
-            Isolation::ReadUncommitted => offset >= read.high_watermark,
-            Isolation::ReadCommitted => offset >= read.last_stable_offset,
-        };
-        is_at_end && !self.had_event && read.region.is_none() && read.diverging.is_none()
-    }
-}
-
-impl Fetch<Unstarted> {
-    /// Resolves a partition to a local read, an error, or a preferred read replica among the `near` brokers.
-    fn add(&mut self, session: &Session<'_>, slot: Slot, request: PartitionRequest, near: &[NodeId]) {
-        let partition = match locate(session, &request, self.options.is_follower()) {
-            Ok(partition) => partition,
-            Err(code) => return self.complete(request, Err(code.into())),
-        };
-        let subscription = self.subscriber.as_ref().map(|one| one.subscribe(slot, &partition));
-        let read = self.options.read_request(&request);
-        if let Some(redirected) = partition.redirect(&read, near) {
-            return self.complete(request, Ok(redirected));
-        }
-        self.reading.1.push((partition, read));
-        self.visits.push(Visit {
-            request,
-            subscription,
-            had_event: false,
-        });
-    }
-
-    fn complete(&mut self, request: PartitionRequest, read: Result<Read, Failure>) {
-        self.completed.push(PartitionResult {
-            request,
-            partition: None,
-            read,
-            subscription: None,
-        });
     }
 
     /// Reports the follower's fetch positions to the partition leaders. Partitions that the follower may not read get their
     /// final result here and are not read.
     fn record_positions(&mut self, session: &Session<'_>, (replica, broker_epoch): Follower) {
-        let clock = self.subscriber.as_ref().map(Subscriber::clock);
+        let clock = self.subscriber.as_ref().and_then(Subscriber::clock);
         session.record_follower_request(replica, broker_epoch, self.max_wait, clock);
-        let reads = std::mem::take(&mut self.reading.1);
-        let visits = std::mem::take(&mut self.visits);
-        self.reading.1.reserve(reads.len());
-        self.visits.reserve(visits.len());
-        let fetches = reads.iter().zip(&visits).map(|((partition, read), visit)| {
+        let record = session.follower_fetch_recorder(clock);
+        for one in &mut self.partitions {
+            let Some(partition) = &one.partition else { continue };
+            let read = self.options.read_request(&one.request);
             let fetch = ReplicaFetch {
                 replica,
                 broker_epoch,
                 offset: read.offset,
-                start: Offset(visit.request.log_start_offset),
+                start: Offset(one.request.log_start_offset),
             };
-            (&**partition, fetch, read)
-        });
-        let decisions = session.record_follower_fetches(fetches, self.subscriber.as_ref().map(Subscriber::clock));
-        for (((partition, read), mut visit), decision) in reads.into_iter().zip(visits).zip(decisions) {
-            match decision {
-                Ok(FetchDecision::Serve(idle_fetch)) => {
-                    if let Some(subscription) = &mut visit.subscription {
-                        subscription.idle_fetch = idle_fetch;
-                    }
-                    self.reading.1.push((partition, read));
-                    self.visits.push(visit);
+            let result = match (record(partition, fetch, &read), &mut one.subscription) {
+                (Ok(FetchDecision::Serve(idle_fetch)), Some(subscription)) => {
+                    subscription.idle_fetch = idle_fetch;
+                    continue;
                 }
-                Ok(FetchDecision::Throttle) => {
-                    let offsets = partition.read_offsets(&read).map_err(|e| map_partition_error(&e));
-                    self.complete(visit.request, offsets);
-                }
-                Err(error) => self.complete(visit.request, Err(map_partition_error(&error))),
-            }
+                (Ok(FetchDecision::Serve(_)), None) => continue,
+                (Ok(FetchDecision::Throttle), _) => partition.read_offsets(&read),
+                (Err(error), _) => Err(error),
+            };
+            one.complete(result.map_err(|error| map_partition_error(&error)));
         }
     }
 
     /// Returns whether reading may block on disk. A caught-up follower must not queue behind consumers of old data.
     pub(super) fn may_block_on_disk(&self) -> bool {
-        let (_, reads) = &self.reading;
-        reads.iter().any(|(partition, read)| {
-            if self.options.is_follower() {
-                partition.is_unsearched(read.offset)
-            } else {
-                partition.is_cold(read.offset, read.isolation)
-            }
+        self.partitions.iter().any(|one| {
+            let offset = Offset(one.request.fetch_offset);
+            one.partition.as_ref().is_some_and(|partition| {
+                if self.options.is_follower() {
+                    partition.is_unsearched(offset)
+                } else {
+                    partition.is_cold(offset, self.options.isolation)
+                }
+            })
         })
     }
 
     /// Reads every partition once.
-    pub(super) fn read_all(self) -> Fetch {
-        let (limits, reads) = self.reading;
-        let reading = MultiRead::new(limits, reads);
-        Fetch {
-            context: self.context,
-            subscriber: self.subscriber,
-            visits: self.visits,
-            options: self.options,
-            max_wait: self.max_wait.max(reading.remote_wait()),
-            reading,
-            completed: self.completed,
-            throttle_ms: self.throttle_ms,
-            crosses_racks: self.crosses_racks,
+    pub(super) fn read_all(&mut self) {
+        for one in &mut self.partitions {
+            one.read_log(&mut self.budget, self.options);
+        }
+        if self.budget.awaits_download() {
+            let reads = self.partitions.iter().flat_map(|one| &one.read);
+            let wait_ms = reads.map(|read| read.remote_wait_ms).max().unwrap_or(0);
+            self.max_wait = self.max_wait.max(Duration::from_millis(wait_ms.into()));
         }
     }
-}
 
-impl Fetch {
     /// Returns whether the fetch can complete without waiting.
     pub(super) fn is_enough(&self) -> bool {
         let has_idle = self.subscriber.as_ref().is_some_and(Subscriber::has_idle_partitions);
         // A throttled follower waits too, so that it does not fetch again immediately.
-        let has_some = has_idle || !self.visits.is_empty() || self.completed.iter().any(|one| one.read.is_ok());
+        let has_some = has_idle || self.partitions.iter().any(|one| one.read.is_ok());
         let has_nothing_to_wait_for = !has_some || self.max_wait.is_zero();
-        has_nothing_to_wait_for || self.reading.is_enough() || self.completed.iter().any(PartitionResult::is_urgent)
+        has_nothing_to_wait_for || self.budget.is_enough() || self.partitions.iter().any(PartitionFetch::is_urgent)
     }
 
-    /// Waits until enough data is available or the deadline passes. At the deadline, returns whatever is available.
-    pub(super) async fn wait(mut self, session: &Session<'_>) -> FetchResults {
-        let waiting = session.broker.metrics.waiting_fetches.increment_scoped();
-        match self.subscriber.take() {
-            Some(subscriber) => {
-                self.wait_in_session(session, &subscriber).await;
-                self.subscriber = Some(subscriber);
-            }
-            None => drop(time::timeout(self.max_wait, self.reading.wait()).await),
-        }
-        drop(waiting);
-        if !self.reading.is_enough() && !self.reading.remote_wait().is_zero() {
-            session.broker.metrics.expired_remote_fetches.add(1);
-        }
-        self.finish(session)
-    }
-
-    async fn wait_in_session(&mut self, session: &Session<'_>, subscriber: &Subscriber) {
-        let slots = self.visits.iter().flat_map(|visit| &visit.subscription);
-        let mut indexes: BTreeMap<Slot, usize> = slots.map(|subscription| subscription.slot).zip(0..).collect();
-        let mut is_woken = self.reading.is_enough();
+    /// Waits until enough data is available or the deadline passes. Reads only the partitions that change.
+    pub(super) async fn wait(&mut self, broker: &Broker) {
+        let _waiting = broker.metrics.waiting_fetches.increment_scoped();
+        let subscriber = self
+            .subscriber
+            .take()
+            .unwrap_or_else(|| self.subscribe_without_session());
         let mut deadline = pin!(time::sleep(self.max_wait));
-        loop {
-            let is_expired = !std::mem::take(&mut is_woken)
-                && tokio::select! {
-                    biased;
-                    () = &mut deadline => true,
-                    () = subscriber.ready_queue().woken() => false,
-                };
-            let Some(ready) = subscriber.take_ready() else { return };
-            session.broker.metrics.fetch_visits.add(ready.len() as u64);
-            for partition in ready {
-                if let Some((cold, request)) = self.find_cold_read(&partition, &indexes) {
-                    // This read only fills the page cache. The one below reports any error.
-                    let load = move || drop(cold.read(request));
-                    Box::pin(session.broker.io.disk_threads.read_cold(load)).await;
+        let mut is_expired = false;
+        while !is_expired && !self.budget.is_enough() {
+            is_expired = tokio::select! {
+                biased;
+                () = &mut deadline => true,
+                () = subscriber.ready_queue().woken() => false,
+            };
+            let add = |slot, request: &PartitionRequest, partition| {
+                (self.partitions).push(PartitionFetch::new(slot, request.clone(), Some(partition)));
+                self.partitions.len() - 1
+            };
+            let Some(ready) = subscriber.take_ready(add) else { break };
+            broker.metrics.fetch_visits.add(ready.len() as u64);
+            for position in ready {
+                let one = &mut self.partitions[position as usize];
+                if let Some(load) = find_cold_read(one, self.options) {
+                    Box::pin(broker.io.disk_threads.read_cold(load)).await;
                 }
-                self.read_ready(subscriber, partition, &mut indexes);
+                one.had_event = true;
+                subscribe_and_read(one, &subscriber, &mut self.budget, self.options);
             }
-            if is_expired || self.reading.is_enough() {
-                return;
+        }
+        self.subscriber = Some(subscriber);
+        if !self.budget.is_enough() && self.budget.awaits_download() {
+            broker.metrics.expired_remote_fetches.add(1);
+        }
+    }
+
+    /// Reads all partitions again, because they may have changed before the subscription.
+    fn subscribe_without_session(&mut self) -> Subscriber {
+        let subscriber = Subscriber::without_session(if self.options.is_follower() {
+            Interest::OF_FOLLOWER
+        } else {
+            Interest::OF_CONSUMER
+        });
+        for one in &mut self.partitions {
+            subscribe_and_read(one, &subscriber, &mut self.budget, self.options);
+        }
+        subscriber
+    }
+
+    /// Loads uncached file regions into the page cache on disk threads and verifies them, because data may have been corrupted
+    /// on disk. Data that kernel readahead has already cached is not verified here; only the client and the scrubber check that
+    /// data.
+    pub(super) async fn load_and_verify(&mut self, broker: &Arc<Broker>) {
+        for one in self.partitions.iter_mut().filter(|one| !one.is_cached()) {
+            let Some((mut region, partition)) = one.region().cloned().zip(one.partition.clone()) else {
+                continue;
+            };
+            let checker = broker.clone();
+            let check =
+                move |blocking| (checker.resources.check_region(blocking, &partition, &mut region)).map(|()| region);
+            match (broker.io.disk_threads.read_cold_blocking(check).await, &mut one.read) {
+                (Ok(region), Ok(read)) => read.region = Some(region),
+                (Ok(_), Err(_)) => {}
+                (Err(error), _) => one.fail(error),
             }
         }
     }
 
-    /// Returns the read of a changed partition if it may block on disk. The end of a long transaction exposes old records
-    /// to a `read_committed` consumer, whereas other readers wait for new records.
-    fn find_cold_read(&self, ready: &ReadyPartition, indexes: &BTreeMap<Slot, usize>) -> Option<LocalRead> {
-        if self.options.isolation != Isolation::ReadCommitted {
-            return None;
+    /// Completes the results, and puts them in the order of the response.
+    pub(super) fn finish(&mut self, session: &Session<'_>) {
+        let clock = self.subscriber.as_ref().and_then(Subscriber::clock);
+        if let Some(clock) = clock.filter(|_| self.options.is_follower()) {
+            clock.record_response(session.broker.io.clock.monotonic());
         }
-        let (partition, request) = match ready {
-            ReadyPartition::Active(slot) => {
-                let index = *indexes.get(slot)?;
-                (self.reading.partition(index), &self.visits[index].request)
-            }
-            ReadyPartition::WasIdle(_, request, partition) => (partition, request),
-        };
-        let read = self.options.read_request(request);
-        partition
-            .is_cold(read.offset, read.isolation)
-            .then(|| (partition.clone(), read))
-    }
-
-    /// Renews the subscription to a partition that has changed, and reads the partition. `indexes` maps session slots to
-    /// indexes in `visits`.
-    fn read_ready(&mut self, subscriber: &Subscriber, ready: ReadyPartition, indexes: &mut BTreeMap<Slot, usize>) {
-        match ready {
-            ReadyPartition::Active(slot) => {
-                // A partition that is missing from `indexes` already has its final result.
-                let Some(&index) = indexes.get(&slot) else { return };
-                let visit = &mut self.visits[index];
-                visit.subscription = Some(subscriber.subscribe(slot, self.reading.partition(index)));
-                visit.had_event = true;
-                self.reading.reread(std::iter::once(index));
-            }
-            ReadyPartition::WasIdle(slot, request, partition) => {
-                let subscription = Some(subscriber.subscribe(slot, &partition));
-                self.reading.push(partition, self.options.read_request(&request));
-                indexes.insert(slot, self.visits.len());
-                self.visits.push(Visit {
-                    request,
-                    subscription,
-                    had_event: true,
-                });
-            }
+        for one in &mut self.partitions {
+            one.finish(session, self.options);
         }
-    }
-
-    pub(super) fn finish(self, session: &Session<'_>) -> FetchResults {
-        let is_follower = self.options.is_follower();
-        if let Some(subscriber) = self.subscriber.as_ref().filter(|_| is_follower) {
-            subscriber.clock().record_response(session.broker.io.clock.monotonic());
-        }
-        let isolation = self.options.isolation;
-        let reads = self.reading.finish().zip(self.visits);
-        let mut fetched: Vec<PartitionResult> = reads
-            .map(|((partition, read), visit)| {
-                let is_idle = read.as_ref().is_ok_and(|read| visit.is_up_to_date(read, isolation));
-                PartitionResult {
-                    read: read.map_err(|e| failed(session, &partition, &visit.request, is_follower, &e)),
-                    partition: Some(partition),
-                    request: visit.request,
-                    subscription: visit.subscription.filter(|_| is_idle),
-                }
-            })
-            .collect();
-        fetched.extend(self.completed);
-        FetchResults {
-            context: self.context,
-            fetched,
-            is_follower,
-            throttle_ms: self.throttle_ms,
-            crosses_racks: self.crosses_racks,
+        // The partitions that were read come first, and the unknown ones last.
+        let rank = |one: &PartitionFetch| one.partition.is_none().then(|| one.is_unknown());
+        if !self.partitions.is_sorted_by_key(rank) {
+            self.partitions.sort_by_key(rank);
         }
     }
 }
 
-fn locate(session: &Session<'_>, request: &PartitionRequest, is_follower: bool) -> Result<Arc<Partition>, ErrorCode> {
-    let topic = match &request.topic {
-        TopicRef::Name(name) if is_follower => session.replicated_topic(name),
-        TopicRef::Id(id) if is_follower => session.replicated_topic_with_id(*id),
-        TopicRef::Name(name) => session.topic(name, Operation::Read),
-        TopicRef::Id(id) => session.topic_with_id(*id, Operation::Read),
-    };
-    match (
-        topic.and_then(|topic| topic.partition(request.partition)),
-        &request.name,
-    ) {
-        // The topic was deleted, and possibly recreated.
-        (Err(ErrorCode::UNKNOWN_TOPIC_ID), Some(name)) => {
-            let recreated = session.topic(name, Operation::Read)?.partition(request.partition);
-            recreated.and(Err(ErrorCode::INCONSISTENT_TOPIC_ID))
-        }
-        (result, _) => result,
-    }
+/// Renews the subscription to a partition's next change, and then reads the partition.
+fn subscribe_and_read(
+    one: &mut PartitionFetch,
+    subscriber: &Subscriber,
+    budget: &mut ReadBudget,
+    options: ReadOptions,
+) {
+    one.subscription = (one.partition.as_ref()).map(|partition| subscriber.subscribe(one.slot, partition));
+    one.read_log(budget, options);
 }
 
-fn failed(
-    session: &Session<'_>,
-    partition: &Partition,
-    request: &PartitionRequest,
-    is_follower: bool,
-    error: &PartitionError,
-) -> Failure {
-    if let PartitionError::Log(e) = error {
-        session.broker.resources.report_log_error(partition, e);
-    }
-    match (error, locate(session, request, is_follower)) {
-        // The partition was deleted while the fetch waited.
-        (PartitionError::NotLeader | PartitionError::Offline, Err(code)) if is_unknown(code) => code.into(),
-        _ => map_partition_error(error),
-    }
+/// Returns a job that fills the page cache, if the read of a changed partition may block on disk. The end of a long transaction
+/// exposes old records to a `read_committed` consumer, whereas other readers wait for new records.
+fn find_cold_read(one: &PartitionFetch, options: ReadOptions) -> Option<impl FnOnce() + use<>> {
+    let request = options.read_request(&one.request);
+    let partition = (one.partition.as_ref()).filter(|_| options.isolation == Isolation::ReadCommitted)?;
+    let partition = (partition.is_cold(request.offset, request.isolation)).then(|| partition.clone())?;
+    // The read that follows reports any error.
+    Some(move || drop(partition.read(request)))
 }
 
 fn size(bytes: i32) -> usize {

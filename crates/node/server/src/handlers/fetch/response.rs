@@ -1,89 +1,23 @@
 //! Builds the Fetch response, omitting partitions that are unchanged within the session.
 
-use std::sync::Arc;
-
-use klamm_log::FileRegion;
 use klamm_protocol::messages::fetch_response::{
     AbortedTransaction, EpochEndOffset, FetchResponse, FetchableTopicResponse, NodeEndpoint, PartitionData,
 };
 use klamm_protocol::{EncodeError, Records};
-use klamm_replica::{Partition, Read};
 use klamm_types::{ErrorCode, PartitionId, Uuid};
+use smallvec::SmallVec;
 
+use super::partition::{PartitionFetch, is_unknown};
+use super::read::Fetch;
 use crate::authorization::Operation;
 use crate::broker::Broker;
-use crate::error_code::Failure;
-use crate::fetch_session::{FetchContext, PartitionRequest, ReportedState, Subscription, TopicRef};
+use crate::fetch_session::{FetchContext, TopicRef};
 use crate::handlers::current_leader::{CurrentLeader, report_leader};
 use crate::request::{RecordsSlot, ReplyTo, ResponseBuffer};
 use crate::session::Session;
 
-/// The results of a fetch, ready to be encoded.
-pub(super) struct FetchResults {
-    pub(super) context: FetchContext,
-    pub(super) fetched: Vec<PartitionResult>,
-    /// Whether this is a follower fetch.
-    pub(super) is_follower: bool,
-    /// Whether the reader is in another rack, or `None` if either rack is unknown.
-    pub(super) crosses_racks: Option<bool>,
-    /// The quota throttle time. A throttled fetch has read nothing.
-    pub(super) throttle_ms: i32,
-}
-
-/// One partition of a fetch.
-#[derive(Debug)]
-pub(super) struct PartitionResult {
-    pub(super) request: PartitionRequest,
-    /// The local partition, or `None` if this broker cannot read the partition.
-    pub(super) partition: Option<Arc<Partition>>,
-    pub(super) read: Result<Read, Failure>,
-    /// The subscription to the partition's next change. It is present if this result brings the client up to date, so that
-    /// the session can treat the partition as idle.
-    pub(super) subscription: Option<Subscription>,
-}
-
-impl PartitionResult {
-    pub(super) fn region(&self) -> Option<&FileRegion> {
-        self.read.as_ref().ok().and_then(|read| read.region.as_ref())
-    }
-
-    /// Returns whether the records can be sent without waiting for the disk.
-    pub(super) fn is_cached(&self) -> bool {
-        self.region().is_none_or(FileRegion::is_ready)
-    }
-
-    /// Returns whether the partition does not exist in the cluster.
-    pub(super) fn is_unknown(&self) -> bool {
-        self.read.as_ref().is_err_and(|failure| is_unknown(failure.code))
-    }
-
-    /// Returns whether this result should complete the fetch immediately, even without records.
-    pub(super) fn is_urgent(&self) -> bool {
-        match &self.read {
-            Ok(read) => read.preferred_replica.is_some() || read.diverging.is_some(),
-            Err(_) => !self.is_unknown(),
-        }
-    }
-
-    fn reported(&self) -> ReportedState {
-        match &self.read {
-            Ok(read) => ReportedState {
-                high_watermark: read.high_watermark.0,
-                log_start_offset: read.log_start_offset.0,
-                has_records: read.region.is_some(),
-                is_error: false,
-                has_redirect_or_divergence: read.diverging.is_some() || read.preferred_replica.is_some(),
-            },
-            Err(_) => ReportedState {
-                high_watermark: -1,
-                log_start_offset: -1,
-                has_records: false,
-                is_error: true,
-                has_redirect_or_divergence: false,
-            },
-        }
-    }
-}
+/// The records of a response, which usually concern few partitions.
+type RecordsSlots = SmallVec<[RecordsSlot; 4]>;
 
 /// Writes a response with only a top-level error.
 pub(super) fn respond_error(to: ReplyTo, error: ErrorCode, out: &mut ResponseBuffer) -> Result<(), EncodeError> {
@@ -96,25 +30,23 @@ pub(super) fn respond_error(to: ReplyTo, error: ErrorCode, out: &mut ResponseBuf
     )
 }
 
-fn record_bytes(fetched: &[PartitionResult]) -> f64 {
-    let regions = fetched.iter().filter_map(PartitionResult::region);
+fn record_bytes(fetched: &[PartitionFetch]) -> f64 {
+    let regions = fetched.iter().filter_map(PartitionFetch::region);
     regions.map(|region| f64::from(region.len)).sum()
 }
 
 /// Encodes the results that are new to the client.
-pub(super) fn respond(
-    session: &Session<'_>,
-    results: FetchResults,
-    out: &mut ResponseBuffer,
-) -> Result<(), EncodeError> {
+pub(super) fn respond(session: &Session<'_>, mut fetch: Fetch, out: &mut ResponseBuffer) -> Result<(), EncodeError> {
     let Session { broker, call } = session;
-    let FetchResults {
+    fetch.finish(session);
+    let is_follower = fetch.options.is_follower();
+    let Fetch {
         context,
-        mut fetched,
-        is_follower,
+        partitions: mut fetched,
         crosses_racks,
         mut throttle_ms,
-    } = results;
+        ..
+    } = fetch;
     let is_inspection = session.is_inspection();
     if !is_follower && !is_inspection && throttle_ms == 0 {
         // Check the quota again, because other clients that share the quota may have used it up since this fetch started.
@@ -133,7 +65,7 @@ pub(super) fn respond(
         broker.metrics.rack_bytes[usize::from(is_follower)][usize::from(crosses_racks)]
             .add(record_bytes(&fetched) as u64);
     }
-    let mut slots = Vec::with_capacity(fetched.iter().filter_map(PartitionResult::region).count());
+    let mut slots = RecordsSlots::new();
     for one in fetched {
         (broker.metrics.topics).count_fetch(one.partition.as_deref(), one.read.as_ref().err());
         if let (Some(partition), Some(region)) = (&one.partition, one.region())
@@ -159,7 +91,7 @@ pub(super) fn respond(
 fn update_session(
     broker: &Broker,
     context: &FetchContext,
-    fetched: &mut Vec<PartitionResult>,
+    fetched: &mut Vec<PartitionFetch>,
     response: &mut FetchResponse,
 ) {
     match context {
@@ -182,7 +114,7 @@ fn update_session(
             response.session_id = *id;
             let mut session = session.lock();
             if session.epoch() == *epoch {
-                fetched.retain_mut(|one| session.record_result(&one.request, one.reported(), one.subscription.take()));
+                fetched.retain_mut(|one| session.record_result(one.slot, one.reported(), one.subscription.take()));
             } else {
                 // A later request of the same session arrived on another connection before this request completed.
                 response.error_code = ErrorCode::INVALID_FETCH_SESSION_EPOCH.0;
@@ -211,8 +143,8 @@ fn push(response: &mut FetchResponse, topic: TopicRef, data: PartitionData) {
 
 fn partition_data(
     session: &Session<'_>,
-    fetched: PartitionResult,
-    slots: &mut Vec<RecordsSlot>,
+    fetched: PartitionFetch,
+    slots: &mut RecordsSlots,
     endpoints: &mut Vec<NodeEndpoint>,
 ) -> PartitionData {
     let index = fetched.request.partition;
@@ -284,13 +216,6 @@ fn failed(version: i16, index: PartitionId, error: ErrorCode) -> PartitionData {
         records: Some(Records::default()),
         ..Default::default()
     }
-}
-
-pub(super) fn is_unknown(error: ErrorCode) -> bool {
-    matches!(
-        error,
-        ErrorCode::UNKNOWN_TOPIC_OR_PARTITION | ErrorCode::UNKNOWN_TOPIC_ID
-    )
 }
 
 fn is_leader_change(error: ErrorCode) -> bool {

@@ -152,6 +152,7 @@ fn set_reply(
             is_acks_all: acks == -1,
             last_offset: appended.info.last_offset,
             leader_epoch: appended.leader_epoch,
+            parked: None,
         });
     }
 }

@@ -13,52 +13,39 @@ use crate::broker::Broker;
 /// Waits until the append to each partition of a request has been committed or has failed. Appends that are still pending
 /// at the timeout get an error.
 pub(super) async fn wait_for_commits(appends: &mut [PartitionAppend], broker: &Broker, time_left: Duration) {
-    let mut appends: Vec<&mut PartitionAppend> = appends.iter_mut().collect();
-    appends.retain_mut(|append| !is_complete(append, broker));
-    if appends.is_empty() {
+    let mut pending = appends.iter().filter_map(|append| append.pending_commit.as_ref());
+    let Some(waits_for_replicas) = pending.next().map(|first| first.is_acks_all) else {
         return;
-    }
-    let wake = Wake::with_slots(appends.len());
-    let waits_for_replicas = appends.iter().any(|append| {
-        append
-            .pending_commit
-            .is_some_and(|pending_commit| pending_commit.is_acks_all)
-    });
+    };
     let events = if waits_for_replicas {
         Events::OF_COMMIT
     } else {
         Events::OF_LEADER_WRITE
     };
-    let park = |(slot, append): (usize, &&mut PartitionAppend)| {
-        let partition = append.partition.as_ref();
-        partition.map(|partition| partition.wait_queue().park(&wake, slot, events))
-    };
-    let mut parked: Vec<_> = appends.iter().enumerate().map(park).collect();
+    let wake = Wake::with_slots(appends.len());
+    for (slot, append) in appends.iter_mut().enumerate() {
+        if let (Some(pending), Some(partition)) = (&mut append.pending_commit, &append.partition) {
+            pending.parked = Some(partition.wait_queue().park(&wake, slot, events));
+        }
+    }
+    let mut remaining = count_pending(appends, broker);
+    if !waits_for_replicas {
+        // With acks=1, Kafka never times out. No event announces that the leadership was confirmed.
+        while remaining > 0 {
+            let _ = time::timeout(LEADERSHIP_POLL_INTERVAL, wake.woken()).await;
+            remaining = count_pending(appends, broker);
+        }
+        return;
+    }
     let all = async {
-        let mut ready: Vec<usize> = (0..appends.len()).collect();
-        loop {
-            for slot in ready {
-                if is_complete(appends[slot], broker) {
-                    parked[slot] = None;
-                }
+        while remaining > 0 {
+            wake.woken().await;
+            for slot in wake.take_ready() {
+                let append = &mut appends[slot];
+                remaining -= usize::from(append.pending_commit.is_some() && is_complete(append, broker));
             }
-            if parked.iter().all(Option::is_none) {
-                return;
-            }
-            ready = if waits_for_replicas {
-                wake.woken().await;
-                wake.take_ready()
-            } else {
-                // No event announces that the leadership was confirmed.
-                let _ = time::timeout(LEADERSHIP_POLL_INTERVAL, wake.woken()).await;
-                (0..appends.len()).collect()
-            };
         }
     };
-    // The producer's timeout applies only to replication. With acks=1, Kafka never times out.
-    if !waits_for_replicas {
-        return all.await;
-    }
     if time::timeout(time_left, all).await.is_err() {
         for append in appends {
             if !is_complete(append, broker) {
@@ -68,16 +55,22 @@ pub(super) async fn wait_for_commits(appends: &mut [PartitionAppend], broker: &B
     }
 }
 
+fn count_pending(appends: &mut [PartitionAppend], broker: &Broker) -> usize {
+    let are_complete = appends.iter_mut().map(|append| is_complete(append, broker));
+    are_complete.filter(|is_complete| !is_complete).count()
+}
+
 /// Returns whether the append no longer has to wait for its commit. Queries the partition if the append is still pending.
 pub(super) fn is_complete(append: &mut PartitionAppend, broker: &Broker) -> bool {
-    let (Some(pending_commit), Some(partition)) = (append.pending_commit, &append.partition) else {
+    let (Some(pending_commit), Some(partition)) = (&append.pending_commit, &append.partition) else {
         return true;
     };
     let PendingCommit {
         is_acks_all,
         last_offset,
         leader_epoch,
-    } = pending_commit;
+        ..
+    } = *pending_commit;
     let commit = if is_acks_all {
         partition.commit_of(last_offset, leader_epoch)
     } else {

@@ -93,7 +93,7 @@ impl PendingProduce {
             let _charge = self.charge(pool.as_ref());
             Box::pin(finish_queued(&mut self, queued)).await;
         }
-        if !self.is_committed() {
+        if self.appends.iter().any(|append| append.pending_commit.is_some()) {
             self.waiting = Some(self.broker.metrics.waiting_produces.increment_scoped());
         }
         self

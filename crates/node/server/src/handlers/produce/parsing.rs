@@ -13,6 +13,7 @@ use klamm_records::validate::{ValidationError, check_produce};
 use klamm_records::{BatchError, BatchHeader};
 use klamm_replica::Partition;
 use klamm_types::{ErrorCode, PartitionId, ProducerEpoch, ProducerId, Uuid};
+use smallvec::SmallVec;
 
 use super::state::{PartitionAppend, PendingProduce, RequestedTopic};
 use crate::audit::AUDIT_CLIENT;
@@ -29,8 +30,9 @@ pub(super) fn parse_request(session: &Session<'_>, body: &[u8]) -> Result<Pendin
     let mut parsed = ProduceRequestRef::decode(&mut Decoder::new(body), call.version)?;
     keep_last_records(&mut parsed.topic_data);
     let request_error = check_request(session, &parsed);
-    let mut topics = Vec::with_capacity(parsed.topic_data.len());
-    let mut appends = Vec::with_capacity(parsed.topic_data.len());
+    let mut topics = SmallVec::with_capacity(parsed.topic_data.len());
+    let partitions = parsed.topic_data.iter().map(|topic| topic.partition_data.len());
+    let mut appends = Vec::with_capacity(partitions.sum());
     for topic in &parsed.topic_data {
         topics.push(RequestedTopic {
             name: topic.name.to_owned(),

@@ -12,8 +12,9 @@ use klamm_protocol::ApiKey;
 use klamm_protocol::messages::produce_response::{BatchIndexAndErrorMessage, PartitionProduceResponse};
 use klamm_records::BatchHeader;
 use klamm_records::validate::CheckedBatch;
-use klamm_replica::Partition;
+use klamm_replica::{ParkGuard, Partition};
 use klamm_types::{LeaderEpoch, Offset, Uuid};
+use smallvec::SmallVec;
 
 use crate::broker::Broker;
 use crate::error_code::Failure;
@@ -36,7 +37,7 @@ pub(crate) struct PendingProduce {
     pub(super) quota_throttle_ms: i32,
     /// The transactional ID, which is set only if the client is authorized to use it.
     pub(super) transactional_id: Option<Arc<str>>,
-    pub(super) topics: Vec<RequestedTopic>,
+    pub(super) topics: SmallVec<[RequestedTopic; 1]>,
     /// The partitions of all topics, in the same order.
     pub(super) appends: Vec<PartitionAppend>,
     /// Counts the request in Kafka's purgatory metric while it waits for its commit.
@@ -71,11 +72,13 @@ pub(super) struct PartitionAppend {
 }
 
 /// An append that is not yet committed.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(super) struct PendingCommit {
     pub(super) is_acks_all: bool,
     pub(super) last_offset: Offset,
     pub(super) leader_epoch: LeaderEpoch,
+    /// Present while the request waits at the partition.
+    pub(super) parked: Option<ParkGuard>,
 }
 
 impl PendingProduce {
