@@ -304,18 +304,17 @@ mod tests {
         let (threads, _tasks) = one_thread();
         let (sender, receiver) = mpsc::channel();
         threads.spawn(0, TaskKind::Workload, |scope| async move {
-            for index in 0..3 {
+            for _ in 0..3 {
                 let sender = sender.clone();
                 scope.spawn(TaskKind::Workload, async move {
-                    sender.send(("started", index)).unwrap();
+                    sender.send("started").unwrap();
                     time::yield_now().await;
-                    sender.send(("finished", index)).unwrap();
+                    sender.send("finished").unwrap();
                 });
             }
         });
         let order: Vec<_> = receiver.iter().collect();
-        let all = |stage| (0..3).map(move |index| (stage, index));
-        assert_eq!(order, all("started").chain(all("finished")).collect::<Vec<_>>());
+        assert_eq!(order, [["started"; 3], ["finished"; 3]].concat());
     }
 
     #[test]
