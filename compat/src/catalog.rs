@@ -161,6 +161,11 @@ pub(crate) const CASES: &[Case] = &[
         schema_registry::check,
     ),
     klamm("record-copy", &[ApacheKafka, ConfluentKafka], record_copy::check),
+    klamm(
+        "key-placement",
+        &[ApacheKafka, ConfluentKafka, FranzGo, Sarama],
+        record_copy::check_keys,
+    ),
     klamm("half-open-connections", &[], half_open::check),
     klamm("half-open-handshakes", &[], half_open::check_handshakes),
     klamm("walk-through", &[ConfluentKafka], quickstart::check),

@@ -7,6 +7,7 @@ const http = require("node:http");
 const { administration } = require("./administration.js");
 const { judge, launch, open, shows, start, tabTo, tool } = require("./visitor.js");
 const { keycloak } = require("./keycloak.js");
+const { forms } = require("./forms.js");
 const { messages } = require("./messages.js");
 
 const { CONSOLE, CONSOLE_WITH_LOGIN } = process.env;
@@ -340,6 +341,7 @@ async function healthy(page, browser) {
   await setOffsets(page);
   await deleteAGroup(page);
   await messages(page);
+  await forms(page);
   closeShop();
 }
 
@@ -402,7 +404,7 @@ async function secured(page) {
   await logIn(page, "bob", "/acls");
   await shows(page, /^Topicor prefixUser:tillAllowWrite10\.0\.0\.7$/, "tr");
   await judge(page, { wide: "acls" });
-  await page.getByLabel("Principal contains").fill("carol");
+  await page.getByLabel("Principal", { exact: true }).fill("carol");
   await page.getByLabel("Applies to resource").fill("orders");
   await go(page, button(page, "Search"));
   assert.equal(await page.locator("tbody tr").count(), 2);

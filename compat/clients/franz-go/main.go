@@ -27,6 +27,10 @@ var loads = map[string]func(brokers []string, topic string){
 
 func main() {
 	log.SetFlags(0)
+	if os.Args[1] == "keyed-producer" {
+		produceKeys(os.Args[2], os.Args[3], os.Args[4], os.Args[5:])
+		return
+	}
 	if os.Args[1] == "line-producer" {
 		produceLines(os.Args[2])
 		return

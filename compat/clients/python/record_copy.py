@@ -1,6 +1,6 @@
 """Copies a keyed Avro topic with 3 partitions into one with 12, kills the copy three times, and checks the result.
 
-Arguments: a broker, the registry URL, the path of klamm, and the path of Apache Kafka's console producer.
+Arguments: a broker, the URLs of the registry and the console, the path of klamm, and the path of Apache Kafka's console producer.
 """
 
 import json
@@ -14,7 +14,7 @@ from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
 
-BROKER, REGISTRY_URL, KLAMM, JAVA_PRODUCER = sys.argv[1:]
+BROKER, REGISTRY_URL, _, KLAMM, JAVA_PRODUCER = sys.argv[1:]
 TIMEOUT_SECONDS = 30
 RECORD_COUNT = 30_000
 KEYS = [f"customer-{number}" for number in range(300)]
@@ -66,7 +66,7 @@ def kill_after_commit():
 
 
 def read(topic):
-    """Reads each partition at least to its current end. The quota can still delay requests of the killed runs."""
+    """Reads each partition at least to its current end."""
     partitions = [TopicPartition(topic, index, 0) for index in range(12)]
     ends = [consumer.get_watermark_offsets(partition, TIMEOUT_SECONDS)[1] for partition in partitions]
     positions = [0] * len(partitions)

@@ -25,6 +25,10 @@ const (
 func main() {
 	log.SetFlags(0)
 	sarama.Logger = log.New(io.Discard, "", 0)
+	if os.Args[1] == "keyed-producer" {
+		produceKeys(os.Args[2], os.Args[3], os.Args[4], os.Args[5:])
+		return
+	}
 	if os.Args[1] == "line-producer" {
 		produceLines(os.Args[2])
 		return

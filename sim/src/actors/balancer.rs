@@ -125,7 +125,7 @@ impl Operator {
         let request = RunRequest {
             holder: RunHolder::Tool,
             settings: Settings::of_cluster(&self.cluster).await?,
-            assignments: None,
+            target: None,
             ignores_offline: false,
         };
         let create = if is_cancellation { Run::cancellation } else { Run::new };

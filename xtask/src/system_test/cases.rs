@@ -66,6 +66,7 @@ const CONCURRENT: &[Case] = &[
     ("codecs", DEFAULT, Storage),
     ("schema-registry", DEFAULT, Applications),
     ("record-copy", DEFAULT, Applications),
+    ("key-placement", DEFAULT, Applications),
 ];
 
 /// Cases that need an otherwise idle machine, because they have short timeouts or measure latency or throughput.

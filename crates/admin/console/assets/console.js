@@ -34,6 +34,8 @@ async function update() {
   for (const shown of document.querySelectorAll("[data-live]")) {
     const fresh = page.getElementById(shown.id);
     if (!fresh) return `Update failed: ${page.querySelector("main .notice")?.textContent ?? "the page no longer exists."}`;
+    // New messages would push an expanded one out of view.
+    if (shown.id === "messages" && shown.querySelector("details[open]")) continue;
     for (const { id } of shown.querySelectorAll("details[id][open]")) page.getElementById(id)?.setAttribute("open", "");
     if (!isPaused) patch(shown, fresh);
   }

@@ -32,6 +32,7 @@ use crate::pages::{
 use crate::sessions::Sessions;
 use crate::single_sign_on::{START_PATH, SingleSignOn};
 use crate::site::Site;
+use crate::submissions::Submissions;
 use crate::survey::SurveyResult;
 use crate::visitor::{Permission, Visitor};
 
@@ -41,6 +42,7 @@ pub struct Console {
     pub(crate) surveys: Surveys,
     pub(crate) changes: Arc<ChangeLog>,
     pub(crate) sessions: Sessions,
+    pub(crate) submissions: Submissions,
     pub(crate) single_sign_on: Option<SingleSignOn>,
     pub(crate) site: Site,
     pub(crate) history: History,
@@ -80,6 +82,7 @@ impl Console {
             history: History::default(),
             surveys: Surveys::start(&cluster, threads),
             sessions: Sessions::new(&parts),
+            submissions: Submissions::new(&parts.io),
             changes: parts.changes,
             monitoring: parts.monitoring,
             cluster,
@@ -289,5 +292,5 @@ fn asset(kind: &'static str, text: &'static str) -> MethodRouter<Arc<Console>> {
 const NO_CONTROLLER_WARNING: &str = "This broker has no active controller: a majority of the controllers is down or unreachable. \
     The brokers, leaders and groups shown may be out of date, and changes are not possible.";
 /// The maximum size of a form body. It is large enough for a 1 MiB record with every byte percent-encoded.
-const FORM_BYTES_MAX: usize = 3 << 20;
+pub(crate) const FORM_BYTES_MAX: usize = 3 << 20;
 const LOGIN_BYTES_MAX: usize = 16 << 10;

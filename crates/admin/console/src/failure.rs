@@ -14,12 +14,18 @@ use crate::render::Name;
 pub(crate) struct Failure {
     pub(crate) status: StatusCode,
     pub(crate) reason: String,
+    /// The items of a list below the reason.
+    pub(crate) details: Vec<String>,
 }
 
 impl Failure {
     pub(crate) fn new(status: StatusCode, reason: impl Into<String>) -> Self {
         let reason = reason.into();
-        Self { status, reason }
+        Self {
+            status,
+            reason,
+            details: Vec::new(),
+        }
     }
 
     /// Creates a failure for invalid user input.
@@ -110,7 +116,10 @@ fn describe(code: ErrorCode) -> String {
 /// Renders the failure as a notice, which a page shows above a form or in place of a table.
 impl ToHtml for Failure {
     fn append_html_to(&self, output: &mut Output) {
-        output.push(html! { p.notice.bad role="alert" { (Name(&self.reason, 1000)) } });
+        output.push(html! {
+            p.notice.bad role="alert" { (Name(&self.reason, 1000)) }
+            @if !self.details.is_empty() { ul.prose { @for detail in &self.details { li { (Name(detail, 1000)) } } } }
+        });
     }
 }
 

@@ -19,11 +19,12 @@ use klamm_http::{has_remote_host, is_cross_site};
 use klamm_io::{Io, SocketAddr, time};
 use klamm_oauth::CALLBACK_PATH;
 
-use crate::console::Console;
+use crate::console::{Console, FORM_BYTES_MAX};
 use crate::failure::Failure;
 use crate::pages::Page;
 use crate::render::url;
 use crate::single_sign_on::START_PATH;
+use crate::submissions::Submission;
 use crate::time_zone;
 use crate::visitor::Visitor;
 
@@ -39,7 +40,7 @@ pub(crate) async fn guard(State(console): State<Arc<Console>>, request: Request,
     time_zone::apply_to(zone, respond(&console, request, next)).await
 }
 
-async fn respond(console: &Console, mut request: Request, next: Next) -> Response {
+async fn respond(console: &Console, request: Request, next: Next) -> Response {
     let method = request.method().clone();
     let path = request.uri().path().to_owned();
     let target = request.uri().path_and_query().filter(|_| method == Method::GET);
@@ -77,13 +78,46 @@ async fn respond(console: &Console, mut request: Request, next: Next) -> Respons
         }
         // Each page also checks the role. This check covers every form, including any that is added later.
         None if is_change && write_access.is_err() => write_access.into_response(),
-        None if is_allowed => {
-            request.extensions_mut().insert(visitor.clone());
-            with_error_page(with_request_quota(&console.cluster.io, &visitor, next.run(request)).await)
-        }
+        None if is_change => Box::pin(submit(console, &visitor, is_allowed, request, next)).await,
+        None if is_allowed => run_page(console.cluster.io.clone(), visitor.clone(), request, next).await,
         None => Redirect::to(&url("/login", &[("next", &target)])).into_response(),
     };
     finish(response, console, &visitor, if is_login { "" } else { &target })
+}
+
+async fn run_page(io: Io, visitor: Visitor, mut request: Request, next: Next) -> Response {
+    request.extensions_mut().insert(visitor.clone());
+    with_error_page(with_request_quota(&io, &visitor, next.run(request)).await)
+}
+
+/// Applies a form once. Without a session, it offers to send the form again after the login.
+async fn submit(console: &Console, visitor: &Visitor, is_allowed: bool, request: Request, next: Next) -> Response {
+    let (parts, body) = request.into_parts();
+    let bytes_max = if is_allowed {
+        FORM_BYTES_MAX
+    } else {
+        ANONYMOUS_FORM_BYTES_MAX
+    };
+    let fields = axum::body::to_bytes(body, bytes_max).await;
+    let submission = Submission(fields.as_deref().unwrap_or_default());
+    match &fields {
+        Ok(_) if !is_allowed && submission.token().is_none() => Redirect::to("/login").into_response(),
+        Ok(_) if !is_allowed => submission
+            .offer_again(StatusCode::FORBIDDEN, SESSION_ENDED)
+            .into_response(),
+        Err(_) if !is_allowed => Failure::new(StatusCode::FORBIDDEN, SESSION_ENDED).into_response(),
+        Err(_) => with_error_page(StatusCode::PAYLOAD_TOO_LARGE.into_response()),
+        Ok(fields) => {
+            let target = parts.uri.to_string();
+            let request = Request::from_parts(parts, Body::from(fields.clone()));
+            let change = run_page(console.cluster.io.clone(), visitor.clone(), request, next);
+            let change = time_zone::apply_to(time_zone::current(), change);
+            console
+                .submissions
+                .run((visitor.user.as_deref(), &target), submission, change)
+                .await
+        }
+    }
 }
 
 /// Charges the processing time of a page to a limited user's `request_percentage`, and delays the response by the throttle time.
@@ -143,7 +177,7 @@ fn with_error_page(response: Response) -> Response {
 fn finish(mut response: Response, console: &Console, visitor: &Visitor, target: &str) -> Response {
     if let Some(page) = response.extensions_mut().remove::<Page>() {
         let html = page.in_layout(console, visitor, target).into_string();
-        *response.body_mut() = Body::from(console.site.add_base_path(html));
+        *response.body_mut() = Body::from(console.site.add_base_path(console.submissions.add_tokens(&html)));
         let headers = response.headers_mut();
         headers.remove(CONTENT_LENGTH);
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/html; charset=utf-8"));
@@ -161,6 +195,9 @@ fn finish(mut response: Response, console: &Console, visitor: &Visitor, target: 
     response
 }
 
+const SESSION_ENDED: &str =
+    "Your session has ended, so nothing was changed. Log in in a new tab, and then send the form again.";
+const ANONYMOUS_FORM_BYTES_MAX: usize = 128 << 10;
 const HEADERS: [(&str, &str); 5] = [
     (
         "content-security-policy",

@@ -20,6 +20,7 @@ mod render;
 mod sessions;
 mod single_sign_on;
 mod site;
+mod submissions;
 mod survey;
 mod time_zone;
 mod visitor;

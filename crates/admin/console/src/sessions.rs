@@ -135,13 +135,17 @@ impl Sessions {
         let is_known = !stored.is_empty();
         let role = self.users.role_of(user, LoginMethod::Password);
         let is_listed = self.users.names_password_user(user) || is_known && role.is_some();
-        let candidates = if is_listed { stored } else { Vec::new() };
-        let matched = self.passwords.find_match(candidates, password).await;
+        let matched = self.passwords.find_match(stored, password).await;
         let failure = match (&matched, is_listed) {
             (_, false) => Some("the user is not among klamm.console.users"),
             (None, true) if is_known => Some("the password is wrong"),
             (None, true) => Some("the user has no SCRAM password"),
             (Some(_), true) => None,
+        };
+        let reason = if matched.is_some() {
+            "You are not a console user. An administrator must list you in klamm.console.users."
+        } else {
+            "The user or the password is wrong."
         };
         // Do not log an unknown user name, because it may be a password that was typed into the wrong field.
         let logged = if is_listed || is_known { user } else { "unknown" };
@@ -151,10 +155,7 @@ impl Sessions {
         let (None, Some(password), Some(role)) = (failure, matched, role) else {
             tracing::info!(peer = %peer.address, user = ?logged, reason = failure, "console login failed");
             self.passwords.delay_failure(attempted_at).await;
-            return Err(Failure::new(
-                StatusCode::FORBIDDEN,
-                "The user or the password is wrong.",
-            ));
+            return Err(Failure::new(StatusCode::FORBIDDEN, reason));
         };
         Ok(self.start(peer, user, role, Some(password)))
     }

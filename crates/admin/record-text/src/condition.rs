@@ -6,7 +6,7 @@
 use std::cmp::Ordering;
 
 use klamm_registry_client::RecordPart;
-use klamm_schema::parse_date_nanos;
+use klamm_schema::{SchemaType, parse_date_nanos, to_camel_case};
 
 use crate::filter::binary_forms;
 use crate::json_text::{compare_numbers, elements, members, split_value, unquote};
@@ -36,7 +36,8 @@ enum Source {
 
 #[derive(Debug)]
 enum Step {
-    Member(String),
+    /// A name, and the name that Protobuf's JSON has for such a field.
+    Member(String, String),
     Index(usize),
     AnyElement,
 }
@@ -50,6 +51,13 @@ enum Operator {
     Greater,
     AtLeast,
     Contains,
+}
+
+impl Step {
+    fn member(name: String) -> Self {
+        let json_name = to_camel_case(&name);
+        Self::Member(name, json_name)
+    }
 }
 
 impl Condition {
@@ -155,8 +163,8 @@ impl Condition {
             Source::Part(part) => self.matches_field(record.field(*part)),
             Source::Header(name) => {
                 let mut headers = record.headers.iter().filter(|header| header.key == name.as_bytes());
-                self.matches_bytes(headers.next().and_then(|header| header.value))
-                    || headers.any(|header| self.matches_bytes(header.value))
+                self.matches_bytes(headers.next().and_then(|header| header.value), false)
+                    || headers.any(|header| self.matches_bytes(header.value, false))
             }
             Source::Partition => matches_number(record.partition.into()),
             Source::Offset => matches_number(record.offset),
@@ -178,7 +186,8 @@ impl Condition {
         if !has_fixed_types || fits_any_type {
             return Ok(());
         }
-        let has = |content, test: &dyn Fn(&str) -> bool| any_in(content, &self.path, &|json| json.is_some_and(test));
+        let has =
+            |content, test: &dyn Fn(&str) -> bool| any_in(content, &self.path, false, &|json| json.is_some_and(test));
         let operand = &self.operand;
         let expected = if has(field.content(), &is_boolean) && !is_boolean(operand) {
             "true or false"
@@ -186,7 +195,7 @@ impl Condition {
             return Ok(());
         } else if !has(field.dated_content(), &|json| json.starts_with('"')) {
             "a number"
-        } else if self.date_nanos.is_none() {
+        } else if self.date_nanos.is_none() && operand.parse::<jiff::civil::Time>().is_err() {
             "a date, such as 2027-01-03 or 2027-01-03T08:00+01:00"
         } else {
             return Ok(());
@@ -198,15 +207,20 @@ impl Condition {
 
     fn matches_field(&self, field: &Field<'_>) -> bool {
         let has_schema = field.decoded.as_ref().is_some_and(|decoded| decoded.schema.is_some());
+        let is_protobuf = field
+            .decoded
+            .as_ref()
+            .is_some_and(|decoded| decoded.format == SchemaType::Protobuf.title());
         let Some(operand) = self.date_nanos.filter(|_| has_schema) else {
-            return self.matches_bytes(field.content())
+            return self.matches_bytes(field.content(), is_protobuf)
                 || field
                     .dated_content()
-                    .is_some_and(|dated| self.matches_bytes(Some(dated)));
+                    .is_some_and(|dated| self.matches_bytes(Some(dated), false));
         };
         any_in(
             field.dated_content().or(field.content()),
             &self.path,
+            is_protobuf,
             &|json| match json.and_then(|json| parse_date_nanos(&unquote(json))) {
                 Some(nanos) => self.accepts(nanos.cmp(&operand)),
                 None => !json.is_some_and(is_number) && self.compare(json),
@@ -214,9 +228,9 @@ impl Condition {
         )
     }
 
-    fn matches_bytes(&self, bytes: Option<&[u8]>) -> bool {
+    fn matches_bytes(&self, bytes: Option<&[u8]>, is_protobuf: bool) -> bool {
         self.binary_forms.iter().any(|form| Some(&form[..]) == bytes)
-            || any_in(bytes, &self.path, &|json| self.compare(json))
+            || any_in(bytes, &self.path, is_protobuf, &|json| self.compare(json))
     }
 
     /// Compares a field with the operand. `!=` tests equality here, because it applies to all elements of an array together.
@@ -248,20 +262,23 @@ impl Condition {
 }
 
 /// Returns whether a value at `path` passes `test`, which receives `None` for a missing field.
-fn any_in(bytes: Option<&[u8]>, path: &[Step], test: &dyn Fn(Option<&str>) -> bool) -> bool {
-    any_at(bytes.map(String::from_utf8_lossy).as_deref(), path, test)
+fn any_in(bytes: Option<&[u8]>, path: &[Step], is_protobuf: bool, test: &dyn Fn(Option<&str>) -> bool) -> bool {
+    any_at(bytes.map(String::from_utf8_lossy).as_deref(), path, is_protobuf, test)
 }
 
-fn any_at(json: Option<&str>, path: &[Step], test: &dyn Fn(Option<&str>) -> bool) -> bool {
+fn any_at(json: Option<&str>, path: &[Step], is_protobuf: bool, test: &dyn Fn(Option<&str>) -> bool) -> bool {
     let (Some(json), Some((step, path))) = (json, path.split_first()) else {
         return test(json);
     };
     let child = match step {
-        Step::Member(name) => members(json).find(|(member, _)| member == name).map(|(_, value)| value),
+        Step::Member(name, json_name) => {
+            let find = |name: &str| members(json).find(|(member, _)| member == name).map(|(_, value)| value);
+            find(name).or_else(|| (is_protobuf && name != json_name).then(|| find(json_name))?)
+        }
         Step::Index(index) => elements(json).nth(*index),
-        Step::AnyElement => return elements(json).any(|element| any_at(Some(element), path, test)),
+        Step::AnyElement => return elements(json).any(|element| any_at(Some(element), path, is_protobuf, test)),
     };
-    any_at(child, path, test)
+    any_at(child, path, is_protobuf, test)
 }
 
 fn is_boolean(text: &str) -> bool {
@@ -295,12 +312,12 @@ fn parse_step(rest: &mut &str) -> Option<Step> {
     if let Some(after) = rest.strip_prefix('.') {
         let (name, after) = split_word(after, NAME_ENDS)?;
         *rest = after;
-        return Some(Step::Member(name));
+        return Some(Step::member(name));
     }
     let inside = rest.strip_prefix('[')?;
     let (word, after) = split_word(inside, "]")?;
     let step = match word.as_str() {
-        _ if inside.starts_with(QUOTES) => Step::Member(word),
+        _ if inside.starts_with(QUOTES) => Step::member(word),
         "*" => Step::AnyElement,
         index => Step::Index(index.parse().ok()?),
     };

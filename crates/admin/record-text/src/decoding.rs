@@ -82,11 +82,7 @@ impl TopicFormats {
                 Encoding::InternalValue(topic, i16::from_be_bytes(*record.key.bytes?.first_chunk()?))
             }
             (Format::Auto, None) => {
-                header = record
-                    .headers
-                    .iter()
-                    .rfind(|header| header.key == part.header_name())
-                    .and_then(|header| header.value);
+                header = record.schema_header(part);
                 Encoding::Registered(Envelope::parse(header, bytes)?.id)
             }
             (format, _) => Encoding::Selected(format),

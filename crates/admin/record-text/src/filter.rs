@@ -5,6 +5,7 @@
 //! matches its character, because the pages reformat JSON.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use klamm_registry_client::RecordPart;
 
@@ -22,6 +23,10 @@ pub struct RecordFilter {
     unescaped_text: Option<SearchText>,
     scope: SearchScope,
     conditions: Vec<Condition>,
+    /// The accepted timestamps, or `None` for all.
+    times: Option<Range<i64>>,
+    /// Whether a key must have exactly the bytes in `keys`.
+    is_key_exact: bool,
 }
 
 #[derive(Debug, Default)]
@@ -52,8 +57,28 @@ impl RecordFilter {
             unescaped_text: (unescaped.len() < text.len())
                 .then(|| SearchText::new(&String::from_utf8_lossy(&unescaped))),
             scope,
-            conditions: Vec::new(),
+            ..Self::default()
         }
+    }
+
+    pub fn for_key_bytes(key: &[u8]) -> Self {
+        Self {
+            keys: vec![key.to_vec()],
+            is_key_exact: true,
+            ..Self::default()
+        }
+    }
+
+    /// Limits the timestamps. The offsets of a time range are not enough, because producers choose the timestamps.
+    pub fn select_times(&mut self, since_ms: Option<i64>, until_ms: Option<i64>) {
+        self.times = since_ms
+            .or(until_ms)
+            .map(|_| since_ms.unwrap_or(i64::MIN)..until_ms.unwrap_or(i64::MAX));
+    }
+
+    /// Returns `false` if the timestamp excludes a record, which then needs no decoding.
+    pub fn accepts_time(&self, timestamp: i64) -> bool {
+        self.times.as_ref().is_none_or(|times| times.contains(&timestamp))
     }
 
     /// Adds conditions such as `value.total > 10 and key = a`. The error consists of sentences for the user.
@@ -62,8 +87,9 @@ impl RecordFilter {
         Ok(())
     }
 
-    pub fn matches_everything(&self) -> bool {
-        self.keys.is_empty() && self.text.lowercase.is_empty() && self.conditions.is_empty()
+    /// Returns whether anything but the timestamp can exclude a record.
+    pub fn reads_content(&self) -> bool {
+        !(self.keys.is_empty() && self.text.lowercase.is_empty() && self.conditions.is_empty())
     }
 
     /// Returns whether the caller must decode `part` before it calls [`Self::matches`].
@@ -82,7 +108,8 @@ impl RecordFilter {
             .headers
             .iter()
             .flat_map(|header| [Some(header.key), header.value]);
-        self.accepts_key(&record.key)
+        self.accepts_time(record.timestamp)
+            && self.accepts_key(&record.key)
             && self.conditions.iter().all(|condition| condition.matches(record))
             && (self.text.lowercase.is_empty()
                 || has_text(SearchScope::Keys, record.key.content())
@@ -129,7 +156,7 @@ impl RecordFilter {
             forms
                 .into_iter()
                 .flatten()
-                .any(|form| form == key || is_same_json(form, key))
+                .any(|form| form == key || !self.is_key_exact && is_same_json(form, key))
         };
         self.keys.iter().any(|key| is_key(key))
     }

@@ -2,6 +2,7 @@
 
 use klamm_records::{Record, RecordHeader};
 use klamm_registry_client::RecordPart;
+use klamm_schema::Envelope;
 
 use crate::DecodedPayload;
 
@@ -41,6 +42,19 @@ impl<'a> RecordView<'a> {
             RecordPart::Key => &self.key,
             RecordPart::Value => &self.value,
         }
+    }
+
+    /// Returns the value of the header that can hold the schema ID of `part`.
+    pub fn schema_header(&self, part: RecordPart) -> Option<&'a [u8]> {
+        self.headers
+            .iter()
+            .rfind(|header| header.key == part.header_name())?
+            .value
+    }
+
+    /// Finds the schema ID in the header or the prefix of the key or value.
+    pub fn envelope(&self, part: RecordPart) -> Option<Envelope<'a>> {
+        Envelope::parse(self.schema_header(part), self.field(part).bytes?)
     }
 
     pub fn set_decoded(&mut self, part: RecordPart, decoded: DecodedPayload) {

@@ -29,6 +29,7 @@ pub fn parse_time_ms(text: &str, now_ms: i64, zone: &TimeZone) -> Result<i64, St
 pub fn to_plain_value(key: &str, value: &str) -> Result<String, String> {
     let (number, expected) = match key.rsplit('.').next() {
         _ if value.is_empty() || value.parse::<i64>().is_ok() => return Ok(value.to_owned()),
+        Some("ms" | "bytes") if value.eq_ignore_ascii_case(UNLIMITED) => (Some(-1), ""),
         Some("ms") => {
             // The parser ignores a sign, but -1 means "unlimited" in a config.
             let ms = parse_duration_ms(value).ok().filter(|_| !value.starts_with('-'));
@@ -50,7 +51,7 @@ pub fn format_value(key: &str, number: i64) -> String {
         &SIZE_UNITS.map(|unit| (unit.symbol(), unit.bytes().cast_signed()))
     };
     match units.iter().find(|(_, size)| number % size == 0) {
-        _ if number < 0 => "unlimited".to_owned(),
+        _ if number < 0 => UNLIMITED.to_owned(),
         Some((unit, size)) if number > 0 => format!("{}{unit}", number / size),
         _ => number.to_string(),
     }
@@ -59,7 +60,15 @@ pub fn format_value(key: &str, number: i64) -> String {
 /// Parses a duration into the past, so `1h`, `-1h` and `1h ago` are equal.
 pub fn parse_duration_ms(text: &str) -> Result<i64, String> {
     // The library would read a time of day, such as 08:00:00, as a duration, and 1,000ms as one millisecond.
-    let span = text.parse::<Span>().ok().filter(|_| !text.contains([':', '+', ',']));
+    // It accepts a fraction only of hours and smaller units.
+    let days = text.strip_suffix('d').and_then(|days| days.trim().parse::<f64>().ok());
+    let hours = days.map(|days| format!("{:.9}h", days * 24.0));
+    let span = hours
+        .as_deref()
+        .unwrap_or(text)
+        .parse::<Span>()
+        .ok()
+        .filter(|_| !text.contains([':', '+', ',']));
     let duration = span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()).ok());
     let ms = duration.and_then(|duration| i64::try_from(duration.as_millis().abs()).ok());
     ms.ok_or_else(|| "expected a duration such as 15m, 1h30m or 2d".to_owned())
@@ -84,8 +93,11 @@ fn parse_date_time(text: &str, zone: &TimeZone) -> Result<Option<Timestamp>, Str
     Ok(timestamp.unambiguous().ok())
 }
 
-/// Parses a size with a unit. `10G` is rejected, because it could be `10GB` or `10GiB`, and `10Gb`, because it could be bits.
+/// Parses a size with a unit. `10G` is `10GiB`, as in the JVM's options. `10Gb` is rejected, because it could be bits.
 pub fn parse_bytes(text: &str) -> Option<i64> {
+    if text.ends_with(['K', 'M', 'G', 'T']) {
+        return parse_bytes(&format!("{text}iB"));
+    }
     if text.ends_with('b') && text.contains(char::is_uppercase) {
         return None;
     }
@@ -96,6 +108,7 @@ pub fn parse_bytes(text: &str) -> Option<i64> {
         .filter(|_| text.contains(char::is_alphabetic))
 }
 
+const UNLIMITED: &str = "unlimited";
 const EPOCH_MS_DIGITS: usize = 13;
 const DURATION_UNITS: [(&str, i64); 5] = [
     ("d", 86_400_000),
@@ -125,6 +138,7 @@ mod tests {
         for (text, expected) in [
             ("15m", Some(99_100_000)),
             ("1h30m", Some(94_600_000)),
+            ("0.5d", Some(56_800_000)),
             ("-1d", Some(13_600_000)),
             ("1d ago", Some(13_600_000)),
             ("2w", Some(0)),
@@ -159,7 +173,8 @@ mod tests {
             ("1.5GB", Some("1500000000")),
             ("10GiB", Some("10737418240")),
             ("-1", Some("-1")),
-            ("10G", None),
+            ("10G", Some("10737418240")),
+            ("unlimited", Some("-1")),
             ("10Gb", None),
             ("10m", None),
             ("1.5", None),

@@ -6,6 +6,7 @@ use klamm_client::{Admin, Client, ClientConfig, ClusterIdPin, Endpoint, Endpoint
 use klamm_config::Properties;
 use klamm_config_loader::{SecuritySettings, apply_client_timeouts};
 use klamm_io::Io;
+use rustix::process::{Resource, getrlimit};
 
 use crate::failure::{Failure, bail_usage, failure};
 use crate::options::Options;
@@ -96,12 +97,31 @@ pub(crate) fn client_config(
     let pin = properties.get(CLUSTER_ID_KEY).map(|id| ClusterIdPin::new(id.trim()));
     config.connection.expected_cluster_id = Some(pin.unwrap_or_default());
     config.connection.security = security;
+    config.connection.response_bytes_max = record_bytes_max(io);
     config.connection.client_id = properties.get("client.id").unwrap_or("adminclient-1").to_owned();
     let problems = apply_client_timeouts(&mut config, properties);
     if !problems.is_empty() {
         return Err(to_failure(problems));
     }
     Ok(config)
+}
+
+/// Returns the size of the largest line or response, of which a tool can hold several copies in its memory.
+pub(crate) fn record_bytes_max(io: &Io) -> usize {
+    const COPIES_MAX: u64 = 5;
+    // The default `fetch.max.bytes` and a last batch must always fit.
+    const BYTES_MIN: u64 = 64 << 20;
+    let limit = |resource| {
+        getrlimit(resource)
+            .current
+            .filter(|_| io.net.is_real())
+            .unwrap_or(u64::MAX)
+    };
+    let memory = io
+        .usable_memory_bytes()
+        .min(limit(Resource::As))
+        .min(limit(Resource::Data));
+    usize::try_from((memory / COPIES_MAX).max(BYTES_MIN)).unwrap_or(usize::MAX)
 }
 
 /// Lets a client with these properties fail soon if no broker listens, unless the user has chosen how long it retries.

@@ -212,7 +212,7 @@ fn open_source(client: &Client, options: &Options, properties: &Properties) -> R
         },
     };
 
-    let mut source = RecordSource::new(client, properties, config)?;
+    let mut source = RecordSource::new(client, properties, config, String::new())?;
     let topic = options.value("topic")?.unwrap_or_default();
     if let Some(partition) = options.number::<i32>("partition")? {
         source.assign(TopicPartition::new(topic, partition), start);

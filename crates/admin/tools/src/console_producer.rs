@@ -288,6 +288,7 @@ async fn send_lines(
     terminal: &mut Terminal<'_>,
 ) -> Outcome {
     let mut lines = LineSplitter::default();
+    let line_bytes_max = crate::line_reader::line_bytes_max(&terminal.io);
     prompt(terminal)?;
     loop {
         let chunk = sink.read_input(terminal).await?;
@@ -306,6 +307,10 @@ async fn send_lines(
         }
         if chunk.is_empty() {
             return Ok(());
+        }
+        if lines.partial_bytes() > line_bytes_max {
+            let (number, limit) = (reader.line_number() + 1, line_bytes_max >> 20);
+            bail!("Line {number} is longer than {limit} MiB. This line and all later lines were not sent.");
         }
     }
 }

@@ -97,6 +97,7 @@ pub(crate) fn group_config(properties: &Properties, consumer: ConsumerConfig) ->
         rebalance_timeout: duration("max.poll.interval.ms", 300_000)?,
         heartbeat_interval: duration("heartbeat.interval.ms", 3_000)?,
         auto_commit: commits.then_some(commit_interval),
+        commit_metadata: String::new(),
         consumer,
     }))
 }

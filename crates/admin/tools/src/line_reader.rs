@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use klamm_client::ProducerRecord;
 use klamm_config::Properties;
+use klamm_io::Io;
 use klamm_pattern::Pattern;
 
 use crate::failure::{Failure, bail, failure};
@@ -169,6 +170,11 @@ impl LineReader {
     fn bytes(&self, text: &str) -> Option<Bytes> {
         (!self.is_null_marker(text)).then(|| Bytes::copy_from_slice(text.as_bytes()))
     }
+}
+
+/// Returns the length at which a tool rejects a line or a file instead of running out of memory.
+pub(crate) fn line_bytes_max(io: &Io) -> usize {
+    crate::admin::record_bytes_max(io).min(256 << 20)
 }
 
 impl LineSplitter {

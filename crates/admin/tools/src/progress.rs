@@ -53,6 +53,11 @@ impl Progress {
         Ok(())
     }
 
+    /// Hides the bar while `action` uses the terminal.
+    pub(crate) fn suspend<T>(&self, action: impl FnOnce() -> T) -> T {
+        self.bar.suspend(action)
+    }
+
     pub(crate) fn finish(self) {
         self.bar.finish_and_clear();
     }

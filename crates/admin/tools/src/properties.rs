@@ -27,14 +27,21 @@ pub(crate) fn load_java_or_kcat(path: &str, terminal: &Terminal<'_>) -> Result<P
 
 fn parse_java_or_kcat(bytes: &[u8]) -> Result<Properties, Failure> {
     let text = decode_text(bytes);
-    let is_for_kcat = |file: &Properties| {
-        (file.contains("sasl.password") || file.contains("ssl.ca.location")) && !file.contains("sasl.jaas.config")
-    };
-    match Properties::parse_text(&text.replace('\\', r"\\")) {
-        Ok(literal) if is_for_kcat(&literal) => Ok(literal),
+    let has_kcat_key = |file: &Properties| KCAT_KEYS.iter().any(|key| file.contains(key));
+    // Like kcat, this reading has no escapes and ignores the spaces at the end of a line.
+    let lines = Vec::from_iter(text.lines().map(|line| line.trim_end().replace('\\', r"\\")));
+    match Properties::parse_text(&lines.join("\n")) {
+        Ok(literal) if has_kcat_key(&literal) && !literal.contains("sasl.jaas.config") => Ok(literal),
         _ => parse_client_file(bytes),
     }
 }
+
+const KCAT_KEYS: [&str; 4] = [
+    "metadata.broker.list",
+    "sasl.mechanisms",
+    "sasl.password",
+    "ssl.ca.location",
+];
 
 /// Reads a node's properties file exactly as the node does.
 pub(crate) fn load_for_node(path: &str, terminal: &Terminal<'_>) -> Result<Properties, Failure> {
@@ -154,7 +161,12 @@ mod tests {
 
     #[test]
     fn only_a_file_of_kcat_is_read_without_escapes() {
-        for (key, written, expected) in [("sasl.password", r"ä\user\", r"ä\user\"), ("client.id", r"a\:b", "a:b")] {
+        for (key, written, expected) in [
+            ("sasl.password", r"ä\user\", r"ä\user\"),
+            ("sasl.password", r"a\=b\=  ", r"a\=b\="),
+            ("sasl.mechanisms", "PLAIN \t", "PLAIN"),
+            ("client.id", r"a\:b", "a:b"),
+        ] {
             let properties = parse_java_or_kcat(format!("{key}={written}\r\nacks=1").as_bytes()).unwrap();
             assert_eq!(properties.get(key), Some(expected));
             assert_eq!(properties.get("acks"), Some("1"));

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use klamm_client::{
-    Client, ClientError, ConsumedRecord, ConsumerConfig, GroupConsumer, PartitionConsumer, StartOffset, Target,
-    requests,
+    Client, ClientError, ConsumedRecord, ConsumerConfig, GroupConfig, GroupConsumer, IsolationLevel, LATEST_TIMESTAMP,
+    PartitionConsumer, StartOffset, Target, requests,
 };
 use klamm_config::Properties;
 use klamm_io::{Monotonic, time};
@@ -57,11 +57,22 @@ enum Consumer {
 
 impl RecordSource {
     /// Creates a member of the group `group.id`, or else a consumer without a group.
-    pub(crate) fn new(client: &Client, properties: &Properties, config: ConsumerConfig) -> Result<Self, Failure> {
+    pub(crate) fn new(
+        client: &Client,
+        properties: &Properties,
+        config: ConsumerConfig,
+        commit_metadata: String,
+    ) -> Result<Self, Failure> {
         let group = consumer_config::group_config(properties, config.clone())?;
         let mut source = Self::for_partitions(client, config);
         if let Some(group) = group {
-            source.consumer = Consumer::Group(Box::new(GroupConsumer::new(client, group)));
+            source.consumer = Consumer::Group(Box::new(GroupConsumer::new(
+                client,
+                GroupConfig {
+                    commit_metadata,
+                    ..group
+                },
+            )));
         }
         Ok(source)
     }
@@ -165,6 +176,12 @@ impl RecordSource {
                 positions = current;
                 deadline = self.now().plus(timeout);
             } else if self.now() >= deadline {
+                if let Some((partition, offset)) = Box::pin(self.find_open_transaction(ends)).await {
+                    bail!(
+                        "The end of the topic was not reached, because the transaction at offset {offset} of {partition} is \
+                         still open. Repeat the command after it has ended; klamm transactions find-hanging shows whether it hangs."
+                    );
+                }
                 let cause = if positions.is_empty() {
                     "The group has assigned no partition, or none has a leader"
                 } else {
@@ -175,6 +192,26 @@ impl RecordSource {
                     timeout.as_millis()
                 );
             }
+        }
+    }
+
+    /// Returns the first partition whose last stable offset is before its end.
+    async fn find_open_transaction(&self, ends: &BTreeMap<TopicPartition, i64>) -> Option<(TopicPartition, i64)> {
+        let isolation = Some(self.config.isolation).filter(|level| *level == IsolationLevel::ReadCommitted)?;
+        let requested = ends
+            .keys()
+            .map(|partition| (partition.clone(), LATEST_TIMESTAMP))
+            .collect();
+        let listed = time::timeout(PROBE_TIMEOUT, self.client.list_available_offsets(&requested, isolation)).await;
+        listed.ok()?.ok()?.into_iter().find_map(|(partition, stable)| {
+            let offset = stable.ok()?.offset;
+            (offset < *ends.get(&partition)?).then_some((partition, offset))
+        })
+    }
+
+    pub(crate) fn stop_committing(&mut self) {
+        if let Consumer::Group(consumer) = &mut self.consumer {
+            consumer.stop_committing();
         }
     }
 

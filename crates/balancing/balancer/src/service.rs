@@ -241,7 +241,7 @@ impl Service {
         let request = RunRequest {
             holder: RunHolder::Controller,
             settings: settings(),
-            assignments: None,
+            target: None,
             ignores_offline: false,
         };
         let create = if action == Action::FinishCancellation {

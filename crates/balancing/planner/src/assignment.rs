@@ -9,7 +9,24 @@ use crate::options::Options;
 use crate::placement::Placement;
 use crate::plan::{Plan, Reason};
 use crate::planning::finish;
+use crate::replication_factor::plan_replication_factor;
 use crate::snapshot::Snapshot;
+
+/// A placement that an operator has requested instead of the goals.
+#[derive(Clone, Debug)]
+pub enum Target {
+    Assignments(Vec<Assignment>),
+    ReplicationFactor { topic: String, factor: usize },
+}
+
+impl Target {
+    pub fn plan(&self, snapshot: &Snapshot, options: &Options) -> Plan {
+        match self {
+            Self::Assignments(assignments) => plan_assignment(snapshot, options, assignments),
+            Self::ReplicationFactor { topic, factor } => plan_replication_factor(snapshot, options, topic, *factor),
+        }
+    }
+}
 
 /// The requested replicas of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]

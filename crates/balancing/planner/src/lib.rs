@@ -26,11 +26,12 @@ mod placement;
 mod plan;
 mod planning;
 mod replica_index;
+mod replication_factor;
 pub mod safety;
 mod snapshot;
 mod units;
 
-pub use assignment::{Assignment, plan_assignment};
+pub use assignment::{Assignment, Target, plan_assignment};
 pub use bytesize::ByteSize;
 pub use obstacle::{BlockedPartition, Obstacle};
 pub use options::{Goal, Options, Scope};

@@ -194,7 +194,7 @@ impl Obstacle {
             Self::NoSpace { .. } => "add disk space or raise --disk-limit",
             Self::NoLeader => "start a broker that has an in-sync replica",
             Self::UnknownPartition => "remove it from the file",
-            Self::InvalidReplicas { .. } => "use klamm reassign-partitions to change the replication factor",
+            Self::InvalidReplicas { .. } => "klamm topic alter --replicas changes the replication factor",
             Self::MinIsr { .. } => "waiting for the other replicas to catch up",
             Self::MinIsrAboveReplicas { replicas } => {
                 return Some(format!("set min.insync.replicas={replicas} on the topic").into());

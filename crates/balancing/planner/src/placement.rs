@@ -216,14 +216,18 @@ impl<'a> Placement<'a> {
 
     /// Replaces the replica on broker `from` with `new`, which keeps its position in the replica list.
     pub(crate) fn replace_slot(&mut self, partition: usize, from: usize, new: Slot) {
+        let position = self.remove_slot(partition, from);
+        self.add_slot(partition, new);
+        self.partitions[partition].slots[position..].rotate_right(1);
+    }
+
+    /// Removes the replica on `broker`, and returns its position in the replica list.
+    pub(crate) fn remove_slot(&mut self, partition: usize, broker: usize) -> usize {
         let placed = &mut self.partitions[partition];
-        assert!(new.broker == from || placed.slots.iter().all(|slot| slot.broker != new.broker));
-        let position = placed.slots.iter().position(|slot| slot.broker == from);
-        let position = position.expect("the source broker has a replica");
-        let old = std::mem::replace(&mut placed.slots[position], new);
-        let topic = placed.topic;
+        let position = placed.slots.iter().position(|slot| slot.broker == broker);
+        let position = position.expect("the broker has a replica");
+        let (old, topic) = (placed.slots.remove(position), placed.topic);
         self.uncount(topic, old);
-        self.count(topic, new);
         if let Some(directory) = old.directory {
             let bytes_on_disk = self.bytes_on_disk(partition, old);
             let usage = &mut self.brokers[old.broker].directories[directory];
@@ -232,6 +236,15 @@ impl<'a> Placement<'a> {
                 None => usage.incoming -= old.bytes,
             }
         }
+        position
+    }
+
+    pub(crate) fn add_slot(&mut self, partition: usize, new: Slot) {
+        let placed = &mut self.partitions[partition];
+        assert!(placed.slots.iter().all(|slot| slot.broker != new.broker));
+        placed.slots.push(new);
+        let topic = placed.topic;
+        self.count(topic, new);
         if let Some(directory) = new.directory {
             let bytes_on_disk = self.bytes_on_disk(partition, new);
             let usage = &mut self.brokers[new.broker].directories[directory];

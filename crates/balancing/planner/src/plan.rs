@@ -36,7 +36,7 @@ pub struct Move {
 /// A replica that is copied to another broker or, if `source` equals `target`, to another log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaCopy {
-    /// The broker whose replica is replaced.
+    /// The broker whose replica is replaced, or the leader if the copy is an additional replica.
     pub source: i32,
     pub target: i32,
     /// The path of the log directory on the target broker.

@@ -241,7 +241,7 @@ fn to_move(placement: &Placement<'_>, partition: usize) -> Option<Move> {
             source: if from.contains(&broker.id) {
                 broker.id
             } else {
-                removed.next()?
+                removed.next().or(observed.leader)?
             },
             target: broker.id,
             directory: broker.directories[slot.directory?].path.clone(),

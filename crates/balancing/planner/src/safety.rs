@@ -131,7 +131,7 @@ fn check_failed_replicas(snapshot: &Snapshot, partition: &Partition, planned: &M
 /// replicas are in sync. A move that removes no in-sync replica is always allowed, because it can only enlarge the ISR.
 fn check_isr(partition: &Partition, planned: &Move) -> Result<(), Obstacle> {
     let in_sync = || partition.replicas.iter().filter(|replica| replica.is_in_sync);
-    if planned.copies.is_empty() {
+    if planned.copies.is_empty() && planned.from.len() == planned.to.len() {
         let can_lead = in_sync().any(|replica| Some(&replica.broker) == planned.to.first());
         return if can_lead {
             Ok(())

@@ -259,10 +259,10 @@ impl Partition {
         self.name.to_string().len() + SUFFIX_LENGTH <= FILE_NAME_LENGTH_MAX
     }
 
-    /// Returns whether the ongoing reassignment adds more or fewer replicas than it removes.
-    pub fn changes_replication_factor(&self) -> bool {
+    /// Returns the number by which the ongoing reassignment raises the replication factor.
+    pub fn replication_factor_change(&self) -> isize {
         let count = |change: ReplicaChange| self.replicas.iter().filter(|replica| replica.change == change).count();
-        count(ReplicaChange::Adding) != count(ReplicaChange::Removing)
+        count(ReplicaChange::Adding).cast_signed() - count(ReplicaChange::Removing).cast_signed()
     }
 
     /// Returns whether a replica is moving to another broker or to another log directory.

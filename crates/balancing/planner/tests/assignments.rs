@@ -1,6 +1,6 @@
 //! Plans for the assignment in a reassignment file.
 
-use klamm_planner::{Assignment, Obstacle, Options, Plan, plan_assignment};
+use klamm_planner::{Assignment, Obstacle, Options, Plan, Target, plan_assignment};
 use klamm_types::TopicPartition;
 
 use crate::cluster::{Cluster, GIB, LARGE_DISK};
@@ -75,4 +75,22 @@ fn an_assignment_does_not_make_a_broker_in_maintenance_the_leader() {
 
     cluster.add_partition("follower", &[2, 1], GIB).leader = Some(1);
     assert_eq!(plan(&cluster, "follower", &[(2, None), (1, None)]).moves, []);
+}
+
+#[test]
+fn a_new_replication_factor_spans_the_racks_and_moves_no_replica() {
+    let mut cluster = Cluster::in_racks("aabbcc");
+    cluster.add_partition("up", &[1], GIB);
+    cluster.add_partition("down", &[1, 3, 2], GIB);
+    let plan = |topic: &str, factor| {
+        let topic = topic.to_owned();
+        Target::ReplicationFactor { topic, factor }.plan(&cluster.snapshot, &Options::default())
+    };
+    let grown = plan("up", 3);
+    assert_eq!((&grown.moves[0].to[..], grown.bytes()), (&[1, 4, 5][..], 2 * GIB));
+    assert_eq!(plan("down", 2).moves[0].to, [1, 3]);
+    assert_eq!(plan("down", 3).moves, []);
+    let impossible = plan("up", 7);
+    assert_eq!(impossible.moves, []);
+    assert_eq!(impossible.blocked[0].obstacle, Obstacle::TooFewBrokers { replicas: 7 });
 }

@@ -257,6 +257,7 @@ impl Shared {
             read,
             buffer: BytesMut::new(),
             retained_bytes_max: config.retained_bytes_max,
+            response_bytes_max: config.response_bytes_max,
             is_first_frame: true,
             close_time: config.close_time.clone(),
             state: state.clone(),
@@ -499,6 +500,7 @@ struct FrameReader {
     read: ReadHalf,
     buffer: BytesMut,
     retained_bytes_max: usize,
+    response_bytes_max: usize,
     /// Whether the length of the first frame is still to be read.
     is_first_frame: bool,
     close_time: Option<Arc<CloseTime>>,
@@ -546,9 +548,11 @@ impl FrameReader {
                     let _ = self.state.rejection.set(error);
                     return None;
                 }
-                // Accept any length that the protocol allows, because a fetch response holds at least one whole batch, and
-                // only the broker's configuration limits the batch size.
                 let length = usize::try_from(i32::from_be_bytes(*length)).ok()?;
+                if length > self.response_bytes_max {
+                    let _ = self.state.rejection.set(ClientError::ResponseTooLarge(length));
+                    return None;
+                }
                 if self.buffer.len() >= 4 + length {
                     self.buffer.advance(4);
                     let frame = self.buffer.split_to(length).freeze();

@@ -20,6 +20,9 @@ pub struct ConnectionConfig {
     pub in_flight_max: usize,
     /// The read buffer's memory is released after a response that is larger than this number of bytes.
     pub retained_bytes_max: usize,
+    /// The size above which a response fails the connection. By default there is none, because a fetch response holds at least
+    /// one whole batch, and only the broker's configuration limits its size.
+    pub response_bytes_max: usize,
     pub security: ClientSecurity,
     /// Whether ApiVersions precedes authentication. This costs a round trip, and only brokers before Kafka 2.2 need it.
     pub negotiates_sasl_version: bool,
@@ -54,6 +57,7 @@ impl Default for ConnectionConfig {
             dead_peer_timeout: None,
             in_flight_max: 64,
             retained_bytes_max: 64 << 20,
+            response_bytes_max: usize::MAX,
             security: ClientSecurity::default(),
             negotiates_sasl_version: false,
             is_read_only: false,

@@ -46,6 +46,9 @@ pub enum ClientError {
     Encode { api: ApiKey, error: EncodeError },
     #[error("cannot decode the {api} response: {error}")]
     Decode { api: ApiKey, error: DecodeError },
+    /// A response exceeds [`crate::ConnectionConfig::response_bytes_max`].
+    #[error("a response of {0} bytes needs more memory than this process may use; raise its memory limit")]
+    ResponseTooLarge(usize),
     #[error("unknown node {0}")]
     UnknownNode(i32),
     /// The server responded with an error code.

@@ -40,6 +40,9 @@ pub(crate) struct Sender {
     transactions: Option<Transactions>,
     requests: InFlight<'static, CompletedRequest>,
     busy_nodes: BTreeMap<i32, usize>,
+    /// The end of each node's latest throttle time. A request that is sent earlier waits in the broker's socket, where even the
+    /// death of the producer does not withdraw it (KIP-219).
+    throttled_until: BTreeMap<i32, Monotonic>,
     flushes: Vec<oneshot::Sender<()>>,
     commits: Vec<oneshot::Sender<Result<(), ClientError>>>,
     /// The end of the backoff after a failure. No request is sent before this time.
@@ -70,6 +73,7 @@ impl Sender {
             producer: None,
             requests: InFlight::default(),
             busy_nodes: BTreeMap::new(),
+            throttled_until: BTreeMap::new(),
             flushes: Vec::new(),
             commits: Vec::new(),
             not_before: Monotonic::default(),
@@ -380,6 +384,10 @@ impl Sender {
                 wake = wake.min(self.client.config().retry_backoff);
                 continue;
             };
+            if let Some(until) = self.throttled_until.get(&leader.node).filter(|until| now < **until) {
+                wake = wake.min(until.since(now));
+                continue;
+            }
             let request_bytes = bytes.entry(leader.node).or_default();
             let is_busy = self
                 .busy_nodes
@@ -481,6 +489,14 @@ impl Sender {
     fn complete_request(&mut self, completed: CompletedRequest) {
         if let Some(count) = self.busy_nodes.get_mut(&completed.node) {
             *count = count.saturating_sub(1);
+        }
+        if let Ok(ProduceResponse {
+            throttle_time_ms: ms @ 1..,
+            ..
+        }) = completed.response
+        {
+            let until = self.now().plus(Duration::from_millis(ms.unsigned_abs().into()));
+            self.throttled_until.insert(completed.node, until);
         }
         for (tp, batch) in completed.batches {
             let outcome = match &completed.response {

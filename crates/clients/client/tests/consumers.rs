@@ -149,6 +149,7 @@ fn a_group_member_consumes_an_assigned_topic_once_it_is_in_the_metadata() {
             rebalance_timeout: Duration::from_secs(300),
             heartbeat_interval: Duration::from_secs(1),
             auto_commit: None,
+            commit_metadata: String::new(),
             consumer: ConsumerConfig {
                 reset: StartOffset::At(0),
                 ..ConsumerConfig::default()

@@ -162,7 +162,7 @@ fn a_run_that_stops_before_it_has_adopted_any_move_keeps_the_throttles() {
         let request = RunRequest {
             holder: RunHolder::Tool,
             settings: Settings::of_cluster(&connections).await.unwrap(),
-            assignments: None,
+            target: None,
             ignores_offline: false,
         };
         let mut observer = Observer::new(connections);

@@ -34,6 +34,35 @@ fn a_newer_file_is_not_undone_by_an_older_command() {
 }
 
 #[test]
+fn a_replication_factor_changes_with_a_throttle_and_can_be_resumed() {
+    with_cluster("", async |cluster, tools| {
+        tools.fill("t", "1", 200).await;
+        tools
+            .check("topic alter t --replication-factor 4", 1, &["nothing was changed"])
+            .await;
+        let grow = "topic alter t --replication-factor 3 --throttle 4000";
+        tools
+            .check(&format!("{grow} --timeout 5"), 2, &["1 move in progress"])
+            .await;
+        assert!(cluster.is_moving("t"));
+        tools.succeed(grow).await;
+        assert_eq!(
+            (cluster.replicas("t"), cluster.balancing_configs()),
+            (vec![1, 1, 1], vec![])
+        );
+        tools.succeed("topic alter t -r 2").await;
+        assert_eq!(cluster.replicas("t").iter().sum::<usize>(), 2);
+        tools
+            .check(
+                "topic create tight -r 2 -c min.insync.replicas=2",
+                0,
+                &["rejects writes with acks=all"],
+            )
+            .await;
+    });
+}
+
+#[test]
 fn a_topic_that_is_deleted_during_the_run_is_skipped() {
     with_cluster("", async |cluster, tools| {
         tools.fill("t", "1", 100).await;

@@ -61,8 +61,8 @@ fn records_of_confluents_serializers_are_decoded_and_searched() {
          'replaces': null} Avro",
         "{'id': 4712, 'customer': '&lt;img src=x onerror=\\'alert(1)\\'&gt;",
         "plain Avro",
-        "{'id': 18446744073709551615, 'state': 'SENT', 'carrier': {'name': 'Alpine Post'}, \
-         'sent': '2026-03-01T14:30:00.25Z', 'floors': [-1, 3], 'fees': {'fuel': 4.0, 'toll': 1.5}, 'token': '/w==', \
+        "{'id': '18446744073709551615', 'state': 'SENT', 'carrier': {'name': 'Alpine Post'}, \
+         'sent': '2026-03-01T14:30:00.250Z', 'floors': [-1, 3], 'fees': {'fuel': 4.0, 'toll': 1.5}, 'token': '/w==', \
          'insured': false} Protobuf",
         "{'code': 'gate-7'} Protobuf",
         "{'gates': {'7': 'north'}} Protobuf",

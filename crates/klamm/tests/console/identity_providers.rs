@@ -168,7 +168,7 @@ fn each_list_admits_its_users_by_only_one_way_of_logging_in() {
         .check(200, &[]);
     for user in ["sso-alice", "sso-carol"] {
         let response = console.post("/login", "", &format!("user={user}&password=secret"));
-        response.check(403, &["The user or the password is wrong."]);
+        response.check(403, &["not a console user"]);
     }
 
     console.run("acls --add --allow-principal User:* --operation All --topic t");

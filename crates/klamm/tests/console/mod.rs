@@ -17,6 +17,7 @@ mod roles;
 mod security_forms;
 mod single_sign_on;
 mod site;
+mod submissions;
 mod tiering;
 mod topics;
 

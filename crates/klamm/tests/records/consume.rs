@@ -103,9 +103,13 @@ fn a_group_stops_before_a_record_that_is_not_decoded() {
     let node = start_node("");
     // The second value has the unknown schema ID 99.
     send(&node, "produce t --value-format hex", "61\n000000006302\n62");
-    for options in ["--filter value.cents=1", "--json"] {
-        let line = format!("consume t -e --group g {options}");
-        check_failure(&node, &line, "", "The group stays at this record");
+    for options in ["--group h --filter value.cents=1", "--group g --json"] {
+        check_failure(
+            &node,
+            &format!("consume t -e {options}"),
+            "",
+            "The group stays at this record",
+        );
     }
     let rest = node.run("consume t -e --offset 1 --value-format hex");
     assert_eq!(rest.lines().count(), 2);

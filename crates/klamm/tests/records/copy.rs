@@ -26,7 +26,7 @@ fn the_selected_records_are_copied_unchanged() {
     );
     node.run("copy t some --filter value[0]>1 -n 2 --group h");
     check(&node, "consume some -e", "[2] [3]");
-    node.run("copy t some --group h");
+    node.run("copy t some --filter value[0]>1 --group h");
     check(&node, "consume some -e", "[2] [3] [4] [5]");
     node.run("copy t last --tail 2 --filter value[0]<4");
     check(&node, "consume last -e", "[2] [3]");
@@ -53,7 +53,11 @@ fn a_key_that_an_expansion_has_moved_is_rejected_or_copied_in_two_steps() {
     };
     send(&node, "produce t --json", &(0..10).map(lines).collect::<String>());
     node.run("topic alter t --partitions 3");
-    send(&node, "produce t --json", &(10..20).map(lines).collect::<String>());
+    send(
+        &node,
+        "produce t --json --partitioner murmur2",
+        &(10..20).map(lines).collect::<String>(),
+    );
     check_failure(&node, "copy t copy --repartition --dry-run", "", "--ignore-key-order");
     node.run("copy t copy --repartition --group g --until 1970-01-01T00:00:00.010Z --ignore-key-order");
     node.run("copy t copy --repartition --group g");
@@ -96,9 +100,6 @@ fn a_group_commits_no_record_that_was_not_acknowledged() {
             .then_some(())
     });
     assert!(node.run("consume small -e").ends_with("bb\nc\n"));
-
-    let piped = combined_output(&execute(&node, "consume t -e --json --group pipe", ""), true);
-    assert!(piped.contains("use klamm copy --group"), "{piped}");
 
     send(&node, "produce t", "d\ne\n");
     let offsets = r#"{"version":1,"partitions":[{"topic":"t","partition":0,"offset":4}]}"#;
@@ -176,13 +177,10 @@ fn an_empty_registry_receives_no_foreign_schema_id() {
     let line = format!("copy t t --to-bootstrap-server {}", target.node().broker());
     check_failure(&source, &line, "", "the source's registry is unknown");
     source.run(&format!("{line} --value-format text"));
-    // The broker that serves this topic may be down.
+    // The broker that serves this topic may be down, so the records decide.
     source.run("topic create _schemas");
-    let printed = combined_output(&execute(&source, "produce t", "a"), true);
-    assert!(
-        printed.contains("WARN Cannot check whether topic t has a schema"),
-        "{printed}"
-    );
+    check_failure(&source, "produce t", "a", "the topic has a value schema");
+    send(&source, "produce plain", "a");
 }
 
 #[test]

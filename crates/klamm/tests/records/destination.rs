@@ -21,7 +21,6 @@ fn a_replay_does_not_split_a_key_over_partitions() {
     for input in [&without_offsets.collect::<String>(), &dump, &foreign] {
         check_failure(&node, "produce kept --json", input, BOTH_OPTIONS);
     }
-    check_failure(&node, "produce kept --json", &dump, "klamm copy");
     check(&node, "consume kept -e", "");
     send(&node, "produce orders --json --repartition", &dump);
     check_partitioned_by_key(&node, "orders", 12);

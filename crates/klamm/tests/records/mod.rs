@@ -1,9 +1,11 @@
 //! Tests `klamm produce`, `klamm consume`, `klamm copy`, and the client settings that they share with Kafka's console tools.
 
 mod client_settings;
+mod completeness;
 mod consume;
 mod copy;
 mod destination;
+mod keys;
 mod produce;
 mod readable_values;
 mod single_records;

@@ -22,7 +22,7 @@ fn configs_accept_units() {
     for (config, expected) in [
         ("retention.ms=7GiB", "such as 7d"),
         ("retention.ms=-1d", "such as 7d"),
-        ("retention.bytes=10G", "such as 10GiB"),
+        ("retention.bytes=10Gb", "such as 10GiB"),
     ] {
         check_failure(&node, &format!("topic alter t -c {config}"), "", expected);
     }

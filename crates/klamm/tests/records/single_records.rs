@@ -2,9 +2,8 @@
 
 use klamm_client::{Producer, ProducerConfig, ProducerRecord};
 use klamm_io::{Io, block_on};
-use klamm_testkit::combined_output;
 
-use super::{ORDER, check, check_failure, execute, send, start_node, write_file};
+use super::{ORDER, check, check_failure, send, start_node, write_file};
 use crate::clients::broker_client;
 
 #[test]
@@ -66,7 +65,7 @@ fn an_end_time_and_a_template_shape_the_output() {
 }
 
 #[test]
-fn an_open_transaction_is_reported() {
+fn an_open_transaction_fails_a_read_to_the_end() {
     let node = start_node("");
     send(&node, "produce t", "before");
     node.run("topic create copy");
@@ -86,22 +85,18 @@ fn an_open_transaction_is_reported() {
     };
     block_on(open).unwrap();
     send(&node, "produce t", "after");
-    let printed = combined_output(&execute(&node, "consume t -e", ""), true);
-    assert!(
-        printed.starts_with("before\nWARN t-0 has an open transaction at offset 1"),
-        "{printed}"
-    );
-    let line = "copy t copy -X default.api.timeout.ms=3000 -X request.timeout.ms=3000";
-    let printed = combined_output(&execute(&node, line, ""), false);
-    for expected in [
-        "The copy is incomplete",
-        "stopped at offset 1 of t-0, because the transaction there is still open",
+    for line in [
+        "consume t -e --json",
+        "consume t --tail 2",
+        "copy t copy",
+        "copy t copy --tail 2",
     ] {
-        assert!(printed.contains(expected), "{printed}");
+        let line = format!("{line} -X default.api.timeout.ms=2000 -X request.timeout.ms=2000");
+        check_failure(&node, &line, "", "the transaction at offset 1 of t-0 is still open");
     }
-    let printed = combined_output(&execute(&node, "copy t copy --tail 2", ""), true);
-    assert!(
-        printed.contains("open transaction") && printed.contains("Copied 1 record"),
-        "{printed}"
+    check(
+        &node,
+        "consume t -e -X isolation.level=read_uncommitted",
+        "before null after",
     );
 }

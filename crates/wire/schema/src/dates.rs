@@ -1,9 +1,10 @@
 //! Converts dates and timestamps between their stored numbers and ISO 8601 text.
 
-use jiff::civil::DateTime;
-use jiff::{SignedDuration, Timestamp};
+use jiff::SignedDuration;
+use jiff::civil::{DateTime, Time};
+use jiff::fmt::temporal::Pieces;
 
-/// The meaning of a number that counts from 1970.
+/// The meaning of a number that counts from 1970, or from midnight.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DateType {
     Date,
@@ -11,16 +12,19 @@ pub(crate) enum DateType {
     Timestamp(i64),
     /// A date and time without a zone, with the nanoseconds per unit.
     LocalTimestamp(i64),
+    /// A time of day, with the nanoseconds per unit.
+    Time(i64),
 }
 
 impl DateType {
-    /// Returns the date, or the digits of the number if the year is not between 0 and 9999.
+    /// Returns the date, or the digits of the number if it is outside the years 0 to 9999, or outside the day.
     pub(crate) fn format(self, number: i64) -> String {
         match (self, self.to_date_time(number)) {
             (_, None) => number.to_string(),
             (Self::Date, Some(time)) => time.date().to_string(),
             (Self::Timestamp(_), Some(time)) => format!("{time}Z"),
             (Self::LocalTimestamp(_), Some(time)) => time.to_string(),
+            (Self::Time(_), Some(time)) => time.time().to_string(),
         }
     }
 
@@ -29,15 +33,24 @@ impl DateType {
         if let Ok(number) = text.parse() {
             return self.to_date_time(number).is_none().then_some(number);
         }
-        if !matches!(self, Self::Timestamp(_)) && text.parse::<Timestamp>().is_ok() {
-            return None;
-        }
-        let nanos = parse_date_nanos(text).filter(|nanos| nanos % self.unit_nanos() == 0)?;
+        let has_offset = || Pieces::parse(text).is_ok_and(|pieces| pieces.offset().is_some());
+        let nanos = match self {
+            // The library would ignore a date or an offset.
+            Self::Time(_) if text.contains(['-', '+', '[']) => None,
+            Self::Time(_) => Some(text.parse::<Time>().ok()?.duration_since(Time::midnight()).as_nanos()),
+            Self::Date | Self::LocalTimestamp(_) if has_offset() => None,
+            _ => parse_date_nanos(text),
+        };
+        let nanos = nanos.filter(|nanos| nanos % self.unit_nanos() == 0)?;
         (nanos / self.unit_nanos()).try_into().ok()
     }
 
     pub(crate) fn describe(self) -> String {
-        let noun = if self == Self::Date { "date" } else { "timestamp" };
+        let noun = match self {
+            Self::Date => "date",
+            Self::Time(_) => "time of day",
+            Self::Timestamp(_) | Self::LocalTimestamp(_) => "timestamp",
+        };
         let example = self.format(EXAMPLE_NUMBER);
         format!("a {noun} with at most the precision of {example}, or its number")
     }
@@ -48,13 +61,14 @@ impl DateType {
             (nanos / SECOND_NANOS).try_into().ok()?,
             (nanos % SECOND_NANOS).try_into().ok()?,
         );
-        EPOCH.checked_add(age).ok().filter(|time| time.year() >= 0)
+        let time = EPOCH.checked_add(age).ok().filter(|time| time.year() >= 0)?;
+        (!matches!(self, Self::Time(_)) || time.date() == EPOCH.date()).then_some(time)
     }
 
     fn unit_nanos(self) -> i128 {
         match self {
             Self::Date => 24 * 60 * 60 * SECOND_NANOS,
-            Self::Timestamp(nanos) | Self::LocalTimestamp(nanos) => nanos.into(),
+            Self::Timestamp(nanos) | Self::LocalTimestamp(nanos) | Self::Time(nanos) => nanos.into(),
         }
     }
 }
@@ -65,12 +79,11 @@ pub fn parse_date_nanos(text: &str) -> Option<i128> {
     if text.as_bytes().get(4) != Some(&b'-') || text.contains('[') {
         return None;
     }
-    if let Ok(instant) = text.parse::<Timestamp>() {
-        return Some(instant.as_nanosecond());
-    }
     // The range of `Timestamp` ends before 9999-12-31, which often stands for "never".
-    let time: DateTime = text.strip_suffix('Z').unwrap_or(text).parse().ok()?;
-    Some(time.duration_since(EPOCH).as_nanos())
+    let pieces = Pieces::parse(text).ok()?;
+    let local = pieces.date().to_datetime(pieces.time().unwrap_or_default());
+    let offset_seconds = pieces.to_numeric_offset().map_or(0, |offset| offset.seconds());
+    Some(local.duration_since(EPOCH).as_nanos() - i128::from(offset_seconds) * SECOND_NANOS)
 }
 
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);

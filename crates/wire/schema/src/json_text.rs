@@ -32,15 +32,34 @@ pub(crate) enum JsonError {
     Empty,
     #[error("the JSON text is nested more than {0} levels deep")]
     TooDeep(usize),
+    #[error("invalid JSON: there is text after the value")]
+    TrailingText,
+    #[error("the member {0:.100?} occurs twice; remove one")]
+    Repeated(String),
 }
 
 impl Json {
     /// Parses the first value in `text`, after any byte order mark. Also returns the remaining text, without leading whitespace.
     pub(crate) fn parse_prefix(text: &str, depth_max: usize) -> Result<(Self, &str), JsonError> {
+        Self::parse(text, depth_max, true)
+    }
+
+    /// Parses the text of a payload. A repeated member is an error, because parsers differ in which value they keep.
+    pub(crate) fn parse_payload(text: &str, depth_max: usize) -> Result<Self, String> {
+        let parsed = Self::parse(text, depth_max, false);
+        let whole = parsed.and_then(|(value, rest)| rest.is_empty().then_some(value).ok_or(JsonError::TrailingText));
+        whole.map_err(|error| error.to_string())
+    }
+
+    fn parse(text: &str, depth_max: usize, allows_repeated: bool) -> Result<(Self, &str), JsonError> {
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         let mut values = serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>();
         values.next().ok_or(JsonError::Empty)??;
-        let mut builder = TreeBuilder { rest: text, depth_max };
+        let mut builder = TreeBuilder {
+            rest: text,
+            depth_max,
+            allows_repeated,
+        };
         let value = builder.read_value(0)?;
         Ok((value, builder.rest.trim_ascii_start()))
     }
@@ -156,6 +175,7 @@ impl fmt::Display for Quoted<'_> {
 struct TreeBuilder<'a> {
     rest: &'a str,
     depth_max: usize,
+    allows_repeated: bool,
 }
 
 impl TreeBuilder<'_> {
@@ -173,7 +193,11 @@ impl TreeBuilder<'_> {
         if self.skip_token('{') {
             let mut members = Object::new();
             while !self.skip_token('}') {
-                members.insert(self.read_string()?, self.read_value(depth + 1)?);
+                let name = self.read_string()?;
+                if !self.allows_repeated && members.contains_key(&name) {
+                    return Err(JsonError::Repeated(name));
+                }
+                members.insert(name, self.read_value(depth + 1)?);
             }
             return Ok(Json::Object(members));
         }

@@ -12,14 +12,55 @@ const SIDE: &str = "{'type':'enum','name':'Side','symbols':['L','R']}";
 
 #[test]
 fn a_top_level_decimal_may_lack_its_length() {
+    let small = DECIMAL.replace("12", "4");
     for (bytes, expected) in [
-        (&[4, 0x30, 0x39][..], "'123.45'"),
-        (&[0x30, 0x39], "'123.45'"),
+        (&[4, 0x03, 0x09][..], "'7.77'"),
+        (&[0x03, 0x09], "'7.77'"),
         (&[0], "'0.00'"),
         (&[0xff], "'-0.01'"),
     ] {
-        assert_eq!(decode(&strict(DECIMAL), bytes).unwrap(), expected);
+        assert_eq!(decode(&strict(&small), bytes).unwrap(), expected);
     }
+    // These bytes are 5.99 without a length, and 0.87 with one.
+    check_error(strict(DECIMAL).decode(&envelope(&[2, 0x57]), 100), "either its length");
+    assert_eq!(strict(DECIMAL).validate(&envelope(&[2, 0x57])), Ok(()));
+    assert_eq!(encode(DECIMAL, "5.99").unwrap(), [0, 2, 0x57]);
+}
+
+#[test]
+fn a_value_with_two_readings_is_rejected() {
+    let text = record("R", &["'bytes'", "['null','string']"]);
+    check_error(encode(&text, "{'f0':'test','f1':{'string':'x'}}"), "at f1");
+    check_error(encode("['int','long']", "1"), r#"write {"int": …} or {"long": …}"#);
+    check_error(encode("['string','bytes']", "'abcd'"), "two branches");
+    assert_eq!(encode("['string','bytes']", "'a'").unwrap(), b"\0\x02a");
+    check_error(encode(&record("R", &["'int'"]), "{'f0':1,'f0':2}"), "occurs twice");
+}
+
+#[test]
+fn times_and_uuids_have_a_text_form() {
+    let with = |kind: &str, name: &str| format!("{{'type':'{kind}','logicalType':'{name}'}}");
+    let timestamp = with("long", "timestamp-millis");
+    assert_eq!(
+        encode(&timestamp, "'9999-12-31T00:00:00-05:00'"),
+        encode(&timestamp, "'9999-12-31T05:00:00Z'")
+    );
+    check_error(
+        encode(&with("long", "local-timestamp-millis"), "'9999-12-31T00:00:00-05:00'"),
+        "expected a timestamp",
+    );
+    let time = with("int", "time-millis");
+    let bytes = encode(&time, "'14:30:00.5'").unwrap();
+    assert_eq!(bytes, encode(&time, "52200500").unwrap());
+    assert_eq!(
+        strict(&time).decode_with_dates(&envelope(&bytes), 100).unwrap(),
+        br#""14:30:00.5""#
+    );
+    check_error(encode(&time, "'14:30:00+01:00'"), "expected a time of day");
+    let uuid = "{'type':'fixed','name':'U','size':16,'logicalType':'uuid'}";
+    let text = "'07070707-0707-0707-0707-070707070707'";
+    assert_eq!(encode(uuid, text).unwrap(), [7; 16]);
+    assert_eq!(decode(&strict(uuid), &[7; 16]).unwrap(), text);
 }
 
 #[test]
@@ -173,10 +214,10 @@ fn payloads_and_json_convert_in_both_directions() {
             b"\x02\x02\x06int\x02\0",
             "{'int': 1}",
         ),
-        (DECIMAL, &[2, 0xff], "'-0.01'"),
+        (DECIMAL, &[0xff], "'-0.01'"),
         (wide, &[0xff; 28], "'-0.000000000000000000000000000001'"),
-        (BIG_DECIMAL, &[6, 2, 15, 2], "'1.5'"),
-        (BIG_DECIMAL, &[6, 2, 15, 3], "'15E+2'"),
+        (BIG_DECIMAL, &[2, 15, 2], "'1.5'"),
+        (BIG_DECIMAL, &[2, 15, 3], "'15E+2'"),
         (
             DURATION,
             &[1, 0, 0, 0, 2, 0, 0, 0, 3, 0, 0, 0],
@@ -220,12 +261,11 @@ fn every_union_of_two_types_keeps_its_branch() {
 }
 
 #[test]
-fn the_specifications_json_encoding_and_defaults_are_accepted() {
+fn defaults_and_other_spellings_of_numbers_are_accepted() {
     let text = record("R", &["'bytes','default':'abcd'", "['null','int']", DECIMAL]);
     for json in [
-        "{'f0':'abcd','f1':{'int':1},'f2':0.5}",
         "{'f0':'YWJjZA==','f1':1,'f2':'0.500'}",
-        "{'f1':{'int':1.0},'f2':'0.5'}",
+        "{'f1':1.0,'f2':'0.5'}",
         "{'f2':0.5,'f1':1}\r\n",
     ] {
         assert_eq!(encode(&text, json).unwrap(), b"\x08abcd\x02\x02\x022", "{json}");
@@ -235,7 +275,7 @@ fn the_specifications_json_encoding_and_defaults_are_accepted() {
         ("{'f1':null,'f2':'12345678901'}", "precision 12 and scale 2 at f2"),
         ("{'f1':null,'f2':'0,50'}", "precision 12 and scale 2 at f2"),
         ("{'f1':2147483648}", "expected a value of type int at f1"),
-        ("{'f1':{'int':1}}", "missing field without a default at f2"),
+        ("{'f1':1}", "missing field without a default at f2"),
         ("{'other':1}", "unknown field at other"),
         ("{} {}", "text after"),
     ] {
@@ -250,7 +290,8 @@ fn the_text_of_a_decimal_counts_as_bytes_only_on_request() {
         check_error(encode(DECIMAL, amount), "expected a decimal number");
     }
     let text = record("R", &["['null','int']", DECIMAL]);
-    assert_eq!(encode(&text, "{'f0':{'int':1},'f1':'1'}").unwrap(), [2, 2, 2, 100]);
+    check_error(encode(&text, "{'f0':{'int':1},'f1':'1'}"), "at f0");
+    assert_eq!(encode("['null','int']", "{'int':1}").unwrap(), [2, 2]);
     let schema = strict(&record("R", &["'bytes'", DECIMAL]));
     let encoded = schema.encode_avro_json(&quote("{'f0':'abcd','f1':'1'}"));
     assert_eq!(encoded.unwrap().bytes, b"\x08abcd\x021");

@@ -6,3 +6,4 @@ mod mutations;
 mod properties;
 mod protobuf;
 mod recordings;
+mod round_trips;

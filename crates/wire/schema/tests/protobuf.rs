@@ -123,7 +123,7 @@ fn json_and_payloads_convert_in_both_directions() {
         ("int32", "-1", b"\x08\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01"),
         (
             "uint64",
-            "18446744073709551615",
+            "'18446744073709551615'",
             b"\x08\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01",
         ),
         ("sint32", "-2147483648", b"\x08\xff\xff\xff\xff\x0f"),
@@ -166,7 +166,7 @@ fn json_and_payloads_convert_in_both_directions() {
 fn the_json_mapping_is_accepted() {
     let free_form = "{'fields': {}, 'x': [null, 1.5, 'a', false, []]}";
     for (field_type, input, expected) in [
-        ("int64", "'9007199254740993'", Ok("9007199254740993")),
+        ("int64", "'9007199254740993'", Ok("'9007199254740993'")),
         ("int32", "1.0e2", Ok("100")),
         ("int32", "null", Ok("0")),
         ("bytes", "'-_8'", Ok("'+/8='")),
@@ -174,7 +174,7 @@ fn the_json_mapping_is_accepted() {
         (
             "protobuf.Timestamp",
             "'1970-01-01T00:59:59.5+01:00'",
-            Ok("'1969-12-31T23:59:59.5Z'"),
+            Ok("'1969-12-31T23:59:59.500Z'"),
         ),
         (
             "protobuf.Timestamp",
@@ -184,20 +184,23 @@ fn the_json_mapping_is_accepted() {
         (
             "protobuf.Timestamp",
             "{'seconds': 9e18}",
-            Ok("{'seconds': 9000000000000000000, 'nanos': 0}"),
+            Ok("{'seconds': '9000000000000000000', 'nanos': 0}"),
         ),
+        ("protobuf.Duration", "'-1.5s'", Ok("'-1.500s'")),
+        ("protobuf.FieldMask", "'aB,c.d'", Ok("'aB,c.d'")),
+        ("protobuf.BoolValue", "true", Ok("true")),
+        ("protobuf.Int32Value", "{'value': 0}", Ok("0")),
         (
-            "protobuf.Duration",
-            "'-1.5s'",
-            Ok("{'seconds': -1, 'nanos': -500000000}"),
+            "protobuf.Any",
+            "{'typeUrl': 't/x', 'value': 'CAE='}",
+            Ok("{'typeUrl': 't/x', 'value': 'CAE='}"),
         ),
-        ("protobuf.FieldMask", "'aB,c.d'", Ok("{'paths': ['a_b', 'c.d']}")),
-        ("protobuf.BoolValue", "true", Ok("{'value': true}")),
+        ("M", "{'aB': {}, 'aB': null}", Err("occurs twice")),
         ("protobuf.Struct", free_form, Ok(free_form)),
         (
             "protobuf.Any",
             "{'@type': 't/google.type.Date', 'year': 1}",
-            Ok("{'type_url': 't/google.type.Date', 'value': 'CAE='}"),
+            Ok("{'@type': 't/google.type.Date', 'year': 1, 'month': 0, 'day': 0}"),
         ),
         ("int32", "1.5", Err("google.M.a_b: expected int32, but found 1.5")),
         ("uint32", "-1", Err("expected uint32")),
@@ -212,7 +215,7 @@ fn the_json_mapping_is_accepted() {
         ),
     ] {
         let schema = proto3(&format!("package google; message M {{ {field_type} a_b = 1; }}"));
-        let expected = expected.map(|value| format!("{{'a_b': {value}}}"));
+        let expected = expected.map(|value| format!("{{'aB': {value}}}"));
         check_encode(
             &schema,
             &format!("{{'aB': {input}}}"),

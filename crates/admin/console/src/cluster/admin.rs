@@ -9,29 +9,30 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use klamm_channels::BrokerChannels;
-use klamm_client::{PartitionClient, partition_for_key, resource_type};
+use klamm_client::{ClientError, PartitionClient, resource_type};
 use klamm_config::keys;
 use klamm_io::time;
 use klamm_metadata::{ConfigResource, MetadataImage, ResourceType, TopicImage};
+use klamm_protocol::ApiKey;
 use klamm_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use klamm_protocol::messages::create_topics_request::CreatableTopic;
 use klamm_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
 use klamm_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
+use klamm_record_text::{SampledTopic, TopicSample};
 use klamm_records::{BatchBuilder, BatchSpec, RecordHeader};
 use klamm_server::AuditedConsoleChange;
 use klamm_types::{ErrorCode, NodeId, PartitionId, Timestamp, Uuid};
 
 use super::user::quota_exceeded;
-use super::{Cluster, TIMEOUT_MS};
+use super::{Cluster, READ_TIMEOUT, TIMEOUT_MS};
 use crate::failure::Failure;
 use crate::render::count;
 use crate::visitor::Permission;
 
 pub(crate) struct NewRecord<'a> {
-    /// The target partition. If it is `None`, the partition is chosen by key as in the Java producer, or at random if there
-    /// is no key.
+    /// The target partition. If it is `None`, the topic's partitioner chooses it, or chance if there is no key.
     pub(crate) partition: Option<i32>,
     pub(crate) key: Option<&'a [u8]>,
     pub(crate) value: Option<&'a [u8]>,
@@ -142,10 +143,18 @@ impl Cluster {
     /// Produces one record with acks=all and returns its partition and offset.
     pub(crate) async fn produce(&self, topic: &TopicImage, record: NewRecord<'_>) -> Result<(i32, i64), Failure> {
         let partitions = topic.partitions.len();
-        let index = record.partition.unwrap_or_else(|| match record.key {
-            Some(key) => partition_for_key(key, partitions),
-            None => self.io.random.below(partitions as u64) as i32,
-        });
+        let index = match (record.partition, record.key) {
+            (Some(partition), _) => partition,
+            (None, Some(key)) if partitions > 1 => {
+                let placed = self.sample(topic).await?.placement.place(key, None, partitions);
+                placed.map_err(|reason| {
+                    Failure::invalid(format!(
+                        "The key's partition in this topic is unknown: {reason}. Enter it."
+                    ))
+                })?
+            }
+            (None, _) => self.io.random.below(partitions as u64) as i32,
+        };
         let client = self.partition_client(topic, index)?;
         let mut batch = BatchBuilder::new(BatchSpec::default());
         batch.push_with_headers(Timestamp(self.now()), record.key, record.value, &record.headers);
@@ -179,6 +188,28 @@ impl Cluster {
             .and_then(|error| error.batch_index_error_message.as_deref());
         Failure::check(result.error_code, record_error.or(result.error_message.as_deref()))?;
         Ok((index, result.base_offset))
+    }
+
+    /// Reads the topic's newest records, which show how its keys are partitioned and encoded.
+    pub(crate) async fn sample(&self, topic: &TopicImage) -> Result<TopicSample, Failure> {
+        let leaders = topic
+            .partitions
+            .values()
+            .map(|partition| partition.has_leader().then_some(partition.leader.0));
+        let sampled = SampledTopic {
+            brokers: &self.brokers,
+            name: &topic.name,
+            id: topic.id,
+            leaders: leaders.collect(),
+        };
+        let sample = time::timeout(READ_TIMEOUT, Box::pin(sampled.read())).await;
+        let sample = sample.unwrap_or(Err(ClientError::RequestTimeout { api: ApiKey::Fetch }));
+        sample.map_err(|error| {
+            let reason = Failure::from(error).reason;
+            Failure::unavailable(format!(
+                "Nothing was written, because the topic's keys cannot be read. {reason}"
+            ))
+        })
     }
 
     /// Returns a client for a partition, or an error if the partition does not exist or has no leader.

@@ -305,7 +305,7 @@ impl<'a> Reader<'a> {
             undecoded: UndecodedPayloads::default(),
             limits,
             is_backward: search.start.is_backward(),
-            bytes_left: if search.filter.matches_everything() {
+            bytes_left: if !search.filter.reads_content() {
                 PAGE_BYTES_MAX
             } else {
                 SEARCH_BYTES_PER_SECOND * search.time_limit.as_secs() as usize
@@ -527,7 +527,9 @@ impl<'a> Reader<'a> {
                     break;
                 }
                 let mut view = RecordView::new(&topic.name, partition, &record);
-                if search.filter.matches_everything() || !batch.is_control() && self.matches(&mut view).await {
+                if search.filter.accepts_time(view.timestamp)
+                    && (!search.filter.reads_content() || !batch.is_control() && self.matches(&mut view).await)
+                {
                     let message = Message::from_batch(partition, record.offset.0, batch, kind.clone());
                     let mut message = message.with_record(&record, batch.is_control(), self.limits);
                     let kept_bytes = if search.is_download {

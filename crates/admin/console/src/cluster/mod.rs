@@ -12,6 +12,7 @@ pub(crate) mod download;
 pub(crate) mod groups;
 pub(crate) mod health;
 pub(crate) mod history;
+pub(crate) mod key_lookup;
 pub(crate) mod lags;
 pub(crate) mod message;
 pub(crate) mod messages;

@@ -66,6 +66,11 @@ fn parse_acls(fields: &FieldList) -> Result<Vec<Acl>, Failure> {
         PermissionType::from_title(fields.get("permission")).ok_or_else(|| unselected("a permission"))?;
     let principal = fields.get("principal");
     check_principal(principal).map_err(Failure::invalid)?;
+    if !principal.starts_with("User:") {
+        return Err(Failure::invalid(
+            "The principal must start with User:, the only type that this broker's clients have.",
+        ));
+    }
     let resource_name = parse_resource_name(fields.get("resource"), resource_type, pattern_type)?;
     let host = parse_host(fields.get("host"))?;
     let supported = resource_type.operations();

@@ -1,7 +1,9 @@
 //! `/acls`: the ACLs in the cluster metadata, filtered by principal and by the resource that they apply to.
 
 use axum::extract::Query;
-use klamm_authorizer::{Acl, AclFilter, PatternType, PermissionType, ResourceType, WILDCARD, WILDCARD_PRINCIPAL};
+use klamm_authorizer::{
+    Acl, AclFilter, PatternType, PermissionType, ResourceType, WILDCARD, WILDCARD_PRINCIPAL, check_principal,
+};
 use maud::{Html, html};
 use serde::Deserialize;
 
@@ -32,8 +34,12 @@ pub(crate) async fn page(Visit(console, visitor): Visit, Query(params): Query<Pa
         pattern_type: PatternType::MATCH,
         ..AclFilter::ANY
     };
-    let applies_to_principal =
-        |acl: &Acl| acl.principal == WILDCARD_PRINCIPAL || acl.principal.to_lowercase().contains(&principal);
+    let is_complete = check_principal(params.principal.trim()).is_ok();
+    let applies_to_principal = |acl: &Acl| match acl.principal.as_str() {
+        WILDCARD_PRINCIPAL => true,
+        name if is_complete => name == params.principal.trim(),
+        name => name.to_lowercase().contains(&principal),
+    };
     let mut acls: Vec<_> = all
         .iter()
         .filter(|(_, acl)| filter.matches(acl) && applies_to_principal(acl))
@@ -61,7 +67,7 @@ pub(crate) async fn page(Visit(console, visitor): Visit, Query(params): Query<Pa
         (confirmation(&params.done))
         (authorizer_note(&console.cluster))
         form.row role="search" {
-            (field("Principal contains", "principal", &params.principal, "alice"))
+            (field("Principal", "principal", &params.principal, "User:alice, or a part of a name"))
             (select_field("Resource type", "kind", &params.kind, &RESOURCE_TYPES))
             (field("Applies to resource", "resource", &params.resource, "its full name"))
             button { "Search" }

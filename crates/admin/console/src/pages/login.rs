@@ -35,6 +35,7 @@ pub(crate) async fn page(State(console): ConsoleState, Query(login): Query<Login
 pub(crate) async fn submit(
     State(console): ConsoleState,
     Extension(peer): Extension<Peer>,
+    headers: HeaderMap,
     Form(mut login): Form<Login>,
 ) -> Response {
     match console
@@ -42,7 +43,7 @@ pub(crate) async fn submit(
         .log_in(peer, &login.user, std::mem::take(&mut login.password))
         .await
     {
-        Ok(cookie) => ([(SET_COOKIE, cookie)], Redirect::to(local_path(&login.next))).into_response(),
+        Ok(cookie) => replace_session(&console, peer, &headers, cookie, &login),
         Err(failure) => form(&console, &login, Some(&failure)).into_response(),
     }
 }
@@ -81,7 +82,7 @@ pub(crate) async fn finish_single_sign_on(
         ..Login::default()
     };
     let response = match console.sessions.admit(peer, user) {
-        Ok(cookie) => ([(SET_COOKIE, cookie)], Redirect::to(local_path(&login.next))).into_response(),
+        Ok(cookie) => replace_session(&console, peer, &headers, cookie, &login),
         Err(failure) => form(&console, &login, Some(&failure)).into_response(),
     };
     Ok((AppendHeaders([(SET_COOKIE, cleared)]), response).into_response())
@@ -97,6 +98,12 @@ pub(crate) async fn log_out(
         Redirect::to("/login"),
     )
         .into_response()
+}
+
+/// Ends the browser's previous session, whose cookie the new one replaces.
+fn replace_session(console: &Console, peer: Peer, headers: &HeaderMap, cookie: String, login: &Login) -> Response {
+    console.sessions.log_out(peer, headers);
+    ([(SET_COOKIE, cookie)], Redirect::to(local_path(&login.next))).into_response()
 }
 
 fn single_sign_on(console: &Console) -> Result<&SingleSignOn, Failure> {

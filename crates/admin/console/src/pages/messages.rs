@@ -26,8 +26,7 @@ use crate::visitor::Permission;
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Params {
-    /// Where to start reading: `newest`, `oldest`, `offset` or `time` on the first page, and `before` or `after` on later
-    /// pages.
+    /// Where the search starts: `newest`, `oldest`, `offset` or `time`.
     from: String,
     /// The offset or time to start at, if `from` is `offset` or `time`.
     at: String,
@@ -81,7 +80,7 @@ pub(crate) async fn page(
     let body = html! {
         (search_form(&params, found.is_err()))
         @if is_following {
-            p.faint { "New messages appear at the top." noscript { " JavaScript is disabled: reload the page to see them." } }
+            p.faint { "New messages appear at the top. The list pauses while a row is expanded." noscript { " JavaScript is disabled: reload the page to see them." } }
         }
         div #messages data-live {
             @match &found { Ok(found) => (listing(&topic, &params, found)), Err(failure) => (failure) }
@@ -108,7 +107,11 @@ pub(crate) async fn download(
         ..params.search(&topic, console.cluster.now())?
     };
     let download = Download::read(&console.cluster.for_visitor(&visitor), &topic, &search).await?;
-    let suffix = if download.is_partial { "-partial" } else { "" };
+    let suffix = if download.is_partial || search.first_partition > 0 {
+        "-partial"
+    } else {
+        ""
+    };
     let file = format!("attachment; filename=\"{}{suffix}.jsonl\"", topic.name);
     Ok((
         [(CONTENT_TYPE, "application/x-ndjson"), (CONTENT_DISPOSITION, &file)],
@@ -119,10 +122,10 @@ pub(crate) async fn download(
 
 /// Renders one search line, and the other fields folded away. They are unfolded after an error, which the user must correct.
 fn search_form(params: &Params, has_failed: bool) -> Html {
-    let from = match params.from.as_str() {
-        _ if params.follow.is_some() => "newest",
-        "after" => "oldest",
-        from => from,
+    let from = if params.follow.is_some() {
+        "newest"
+    } else {
+        &params.from
     };
     let filter = html! {
         div.grows { (field("Filter on fields", "filter", &params.filter, "value.total > 10 and header.source = shop")) }
@@ -164,14 +167,18 @@ impl Params {
                 parse_number("The offset", &self.at)?.ok_or_else(|| Failure::invalid("Enter a start offset."))?,
             ),
             "time" => Start::Time(parse_time(&self.at, now).map_err(Failure::invalid)?),
-            "before" => Start::Before(parse_offsets(&self.offsets, PAGE_PARTITIONS_MAX)?),
-            "after" => Start::From(parse_offsets(&self.offsets, PAGE_PARTITIONS_MAX)?),
             _ if self.at.trim().is_empty() => Start::Newest,
             _ => {
                 return Err(Failure::invalid(
                     "Under From, select an offset or a time, or leave the Offset or time field empty.",
                 ));
             }
+        };
+        let since_ms = if let Start::Time(ms) = start { Some(ms) } else { None };
+        let start = match start {
+            _ if self.offsets.is_empty() || self.follow.is_some() => start,
+            Start::Newest => Start::Before(parse_offsets(&self.offsets, PAGE_PARTITIONS_MAX)?),
+            _ => Start::From(parse_offsets(&self.offsets, PAGE_PARTITIONS_MAX)?),
         };
         if self.q.len().max(self.filter.len()) > TEXT_BYTES_MAX {
             return Err(Failure::invalid(format!(
@@ -194,7 +201,8 @@ impl Params {
             .ok()
             .filter(|_| has_own_limit)
             .map(Duration::from_secs);
-        let mut filter = RecordFilter::new(&self.key, &self.q, scope);
+        let mut filter = RecordFilter::new(self.key.trim(), self.q.trim(), scope);
+        filter.select_times(since_ms, None);
         if !self.filter.trim().is_empty() {
             filter.add_conditions(&self.filter).map_err(Failure::invalid)?;
         }
@@ -243,7 +251,8 @@ impl Params {
         let position = [
             ("from", self.from.as_str()),
             ("at", &self.at),
-            ("offsets", &self.offsets),
+            // The file starts with the first page.
+            ("offsets", self.follow.as_ref().map_or("", |_| &self.offsets)),
             ("first", &self.first),
             ("follow", self.follow.as_deref().unwrap_or_default()),
         ];
@@ -281,8 +290,8 @@ fn parse_offsets(text: &str, count_max: usize) -> Result<ByPartition<i64>, Failu
 
 fn listing(topic: &TopicImage, params: &Params, messages: &MessagePage) -> Html {
     let next = match &messages.next {
-        Some(Start::Before(offsets)) => Some(("before", "Older", offsets)),
-        Some(Start::From(offsets)) => Some(("after", "Newer", offsets)),
+        Some(Start::Before(offsets)) => Some(("Older", offsets)),
+        Some(Start::From(offsets)) => Some(("Newer", offsets)),
         _ => None,
     };
     let head = html! { th { "Time" } th.n { "Partition" } th.n { "Offset" } th { "Key" } th { "Value" } };
@@ -310,7 +319,7 @@ fn listing(topic: &TopicImage, params: &Params, messages: &MessagePage) -> Html 
         @if !messages.messages.is_empty() {
             (table("Messages", head, html! { @for record in &messages.messages { (row(topic, params, record)) } }))
             p.faint {
-                a href=(params.download_url(topic)) download { "Download the results" } " as JSON lines, from this page on and up to "
+                a href=(params.download_url(topic)) download { "Download the results" } " of all pages as JSON lines, up to "
                 (plural(DOWNLOAD_MESSAGES, "record")) ". The name of an incomplete file ends in -partial."
             }
         } @else if next.is_none() {
@@ -320,8 +329,8 @@ fn listing(topic: &TopicImage, params: &Params, messages: &MessagePage) -> Html 
                 @else { "No messages found." }
             }
         }
-        @if let Some((from, label, offsets)) = next {
-            @let query = [("from", from), ("offsets", &format_offsets(offsets))];
+        @if let Some((label, offsets)) = next {
+            @let query = [("from", params.from.as_str()), ("at", &params.at), ("first", &params.first), ("offsets", &format_offsets(offsets))];
             p.paging {
                 @if messages.is_budget_exhausted {
                     span.faint { "Stopped at the limit for one page, after " (plural(messages.records_read, "record")) "." }

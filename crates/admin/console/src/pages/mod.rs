@@ -25,6 +25,7 @@ pub(crate) mod overview;
 pub(crate) mod produce;
 pub(crate) mod quota_forms;
 pub(crate) mod quotas;
+mod record_encoding;
 pub(crate) mod resend;
 mod streams;
 pub(crate) mod subject;
@@ -252,6 +253,18 @@ impl FieldList {
         field.map_or("", |(_, value)| value.trim())
     }
 
+    /// Returns whether a field differs from the value with which the form was loaded. Sending the other fields would undo the
+    /// changes that others have made since then.
+    fn is_edited(&self, key: &str) -> bool {
+        self.all(&format!("{LOADED_PREFIX}{key}")).first() != Some(&self.get(key))
+    }
+
+    /// Renders the hidden field for [`Self::is_edited`].
+    fn loaded_value(&self, key: &str) -> Html {
+        let name = format!("{LOADED_PREFIX}{key}");
+        html! { input type="hidden" name=(name) value=(self.all(&name).first().unwrap_or(&self.get(key))); }
+    }
+
     fn all(&self, key: &str) -> Vec<&str> {
         self.0
             .iter()
@@ -275,6 +288,8 @@ fn confirmation(done: &str) -> Html {
         "user-deleted" => "User deleted.",
         "quotas-altered" => "Quotas updated.",
         "registered" => "Schema registered.",
+        "known" => "The subject already has this schema. Nothing was changed.",
+        "unedited" => "No field was edited. Nothing was changed.",
         "schema-deleted" => "Schema deleted.",
         "group-deleted" => "Group deleted.",
         "altered" => "Configuration updated.",
@@ -396,6 +411,7 @@ fn sortable_header(label: &str, is_number: bool, is_selected: bool, url: &str) -
     html! { th.n[is_number] aria-sort=[is_selected.then_some(order)] { a href=(url) { (label) } } }
 }
 
+const LOADED_PREFIX: &str = "loaded.";
 const TEXT_ROWS_MAX: usize = 30;
 const SECTIONS: [(Section, &str, &str); 10] = [
     (Section::Cluster, "/", "Cluster"),

@@ -70,6 +70,9 @@ pub(crate) async fn preview(
     let cluster = &console.cluster;
     let group = load_group(cluster, &visitor, &params.id).await?;
     let current = GroupOffsets::load(cluster, &visitor, group, &params.topic).await?;
+    if !fields.get("page").is_empty() {
+        return Ok(current.form(fields.get("page"), &fields, None));
+    }
     Ok(match current.moves(cluster, &fields).await {
         Ok(moves) => current.preview(&moves, parse_time(fields.get("time"), cluster.now()).ok()),
         Err(failure) => current.form(&params.page, &fields, Some(&failure)),
@@ -184,12 +187,15 @@ impl<'a> GroupOffsets<'a> {
             @if let Some(failure) = failure { (failure) }
             form method="post" action=(self.form_url("/group/offsets", page)) {
                 (table("Offsets", head, rows))
-                (paging.links("/group/offsets", &[("id", &self.group.id), ("topic", &self.topic.name)], "page"))
+                @for (partition, text) in entered_offsets(fields) {
+                    @if !text.is_empty() && !paging.rows(&all).contains(&partition) { input type="hidden" name={ "p" (partition) } value=(text); }
+                }
                 div.row {
                     (select_field("Partitions without a new offset", "others", fields.get("others"), &options))
                     (field("Time", "time", fields.get("time"), "15m, 2026-03-01 14:30"))
                     button.first { "Preview" }
                 }
+                (paging.buttons("page"))
             }
         };
         reset_layout(self.visitor, &self.group, body).failed(failure)
@@ -208,11 +214,7 @@ impl<'a> GroupOffsets<'a> {
                 return Err(Failure::invalid("Select “reset to a time”, or leave the time empty."));
             }
         };
-        let entered = fields
-            .0
-            .iter()
-            .filter_map(|(key, text)| Some((key.strip_prefix('p')?.parse().ok()?, text.as_str())));
-        let entered: ByPartition<&str> = entered.collect();
+        let entered = entered_offsets(fields);
         let mut moves = ByPartition::new();
         for partition in all {
             let entered = parse_number(
@@ -313,6 +315,13 @@ impl OffsetChange {
             Some(reprocessed) => format!("reprocesses {}", plural(-reprocessed, "record")),
         }
     }
+}
+
+fn entered_offsets(fields: &FieldList) -> ByPartition<&str> {
+    let fields = fields.0.iter();
+    fields
+        .filter_map(|(key, text)| Some((key.strip_prefix('p')?.parse().ok()?, text.as_str())))
+        .collect()
 }
 
 fn topic_choice(group: &str, topics: &BTreeSet<&str>) -> Html {

@@ -1,22 +1,23 @@
 //! `/topics/NAME/produce`: produces one message and redirects to the page that shows the message. With a schema
-//! registry, the key and the value can be JSON that is encoded with the latest version of a subject.
+//! registry, the key and the value can be JSON that is encoded with a schema.
 
 use axum::extract::{Form, Path};
 use klamm_metadata::TopicImage;
-use klamm_record_text::{Format, write_compact_json};
+use klamm_record_text::Format;
 use klamm_records::RecordHeader;
-use klamm_registry_client::{ErrorKind, PayloadEncoder, RecordPart, RegistryClient, RegistryError};
+use klamm_registry_client::{ErrorKind, RecordPart, RegistryClient, RegistryError};
 use maud::html;
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 
 use super::header_text::{self, Header};
+use super::record_encoding::{PartEncoder, PartInput, unindent};
 use super::{
     FormResult, Page, PageResult, Visit, field, finish_form, message, parse_number, resend, select_field, text_area,
     text_area_with_rows, topic, topic_forms,
 };
 use crate::cluster::Cluster;
 use crate::cluster::admin::NewRecord;
+use crate::cluster::key_lookup::find_key;
 use crate::cluster::message::Message;
 use crate::cluster::schemas::query;
 use crate::failure::Failure;
@@ -49,15 +50,6 @@ pub(super) struct Original {
     pub(super) headers: Vec<Header>,
     /// Whether the form has indented the value's JSON. An edited value is then stored on one line again.
     pub(super) is_value_indented: bool,
-}
-
-/// The inputs for the key or for the value.
-#[derive(PartialEq, Eq)]
-struct PartInput<'a> {
-    text: Option<String>,
-    format: &'a str,
-    subject: &'a str,
-    message_name: &'a str,
 }
 
 pub(crate) async fn page(Visit(console, visitor): Visit, Path(name): Path<String>) -> PageResult {
@@ -113,13 +105,19 @@ impl RecordForm {
                 "A tombstone cannot have a value. Clear the value or the tombstone checkbox.",
             ));
         }
-        let headers = self.parse_headers(original)?;
-        let (key, value) = tokio::join!(
-            self.encode(cluster, visitor, RecordPart::Key, original),
-            self.encode(cluster, visitor, RecordPart::Value, original)
-        );
-        let key = key?;
-        let value = value?;
+        let originals = original.map_or(&[][..], |original| &original.headers);
+        let mut headers = header_text::parse_headers(&self.headers, originals)?;
+        let mut encoded = [None, None];
+        for (part, bytes) in [RecordPart::Key, RecordPart::Value].into_iter().zip(&mut encoded) {
+            let encoder = PartEncoder {
+                cluster,
+                visitor,
+                topic: &topic,
+                part,
+            };
+            *bytes = Box::pin(self.encode(&encoder, original, &mut headers)).await?;
+        }
+        let [key, value] = encoded;
         if let Some(original) = original.filter(|original| original.form.topic != name) {
             for (part, bytes) in [(RecordPart::Key, &key), (RecordPart::Value, &value)] {
                 if let Some(bytes) = bytes.as_deref().filter(|_| self.keeps(part, original)) {
@@ -129,9 +127,13 @@ impl RecordForm {
         }
         let with_same_key =
             original.filter(|original| original.form.topic == name && self.keeps(RecordPart::Key, original));
+        let partition = parse_number("The partition", &self.partition)?;
+        let mut partition = partition.or(with_same_key.map(|original| original.message.partition));
+        if let Some(key) = key.as_deref().filter(|_| value.is_none() && with_same_key.is_none()) {
+            partition = Some(Box::pin(find_key(&cluster.for_visitor(visitor), &topic, key, partition)).await?);
+        }
         let record = NewRecord {
-            partition: parse_number("The partition", &self.partition)?
-                .or(with_same_key.map(|original| original.message.partition)),
+            partition,
             key: key.as_deref(),
             value: value.as_deref(),
             headers: headers
@@ -182,18 +184,6 @@ impl RecordForm {
         self.input(part) == original.form.input(part)
     }
 
-    fn parse_headers(&self, original: Option<&Original>) -> Result<Vec<Header>, Failure> {
-        let originals = original.map_or(&[][..], |original| &original.headers);
-        let mut headers = header_text::parse_headers(&self.headers, originals)?;
-        for part in [RecordPart::Key, RecordPart::Value] {
-            // Newly encoded data has its schema ID as a prefix, which the old header would override.
-            if original.is_some_and(|original| !self.keeps(part, original)) && !self.input(part).subject.is_empty() {
-                headers.retain(|(key, _)| key != part.header_name());
-            }
-        }
-        Ok(headers)
-    }
-
     /// Fills in the subjects of the topic that exist.
     async fn suggest_subjects(&mut self, client: &RegistryClient, topic: &str) -> Result<(), RegistryError> {
         for (part, field) in [
@@ -210,72 +200,27 @@ impl RecordForm {
         Ok(())
     }
 
-    /// Encodes the key or value with its subject or its format. If it was not edited, returns the original bytes.
+    /// Encodes the key or value. If it was not edited, returns the original bytes.
     async fn encode(
         &self,
-        cluster: &Cluster,
-        visitor: &Visitor,
-        part: RecordPart,
+        encoder: &PartEncoder<'_>,
         original: Option<&Original>,
+        headers: &mut Vec<Header>,
     ) -> Result<Option<Vec<u8>>, Failure> {
+        let part = encoder.part;
         if let Some(original) = original.filter(|original| self.keeps(part, original)) {
             return Ok(original.message.view("").field(part).bytes.map(<[u8]>::to_vec));
         }
-        let PartInput {
-            text: Some(text),
-            format,
-            subject,
-            message_name,
-        } = self.input(part)
-        else {
-            return Ok(None);
-        };
+        let mut input = self.input(part);
+        let Some(text) = input.text.take() else { return Ok(None) };
         let is_indented = part == RecordPart::Value && original.is_some_and(|original| original.is_value_indented);
         let text = if is_indented { unindent(text) } else { text };
-        if subject.is_empty() {
-            let encoded = message::parse_format(format)?.encode(&text);
-            return encoded
-                .map(Some)
-                .map_err(|reason| Failure::invalid(format!("Cannot encode the {part} as {format}: {reason}.")));
-        }
-        if !format.is_empty() {
-            return Err(Failure::invalid(format!(
-                "The {part} has both a format and a subject. Select the format text, or clear the subject."
-            )));
-        }
-        if cluster.guards_subjects() {
-            visitor.require_subject(subject)?;
-        }
-        let client = cluster.registry_client(visitor)?;
-        let message_name = (!message_name.is_empty()).then(|| message_name.to_owned());
-        let encoded = async {
-            let encoder = PayloadEncoder::for_latest(&client, subject).await?;
-            let encoder =
-                encoder.ok_or_else(|| RegistryError::new(ErrorKind::InvalidData, "the subject does not exist"))?;
-            cluster
-                .io
-                .disk_threads
-                .compute(move || encoder.encode(&text, message_name.as_deref()))
-                .await
-        };
-        query(
-            visitor,
-            &format!("encode the {part} with subject {subject}"),
-            Box::pin(encoded),
-        )
-        .await
-        .map(Some)
+        let is_inherited = original.is_some_and(|original| original.form.input(part).subject == input.subject);
+        let (bytes, has_schema_id) = encoder.encode(text, &input, is_inherited).await?;
+        // The new schema ID is a prefix, which the old header would override.
+        headers.retain(|(name, _)| !has_schema_id || name != part.header_name());
+        Ok(Some(bytes))
     }
-}
-
-/// Removes the whitespace from valid JSON that has several lines. Any other text is unchanged.
-fn unindent(text: String) -> String {
-    if !text.contains('\n') || serde_json::from_str::<IgnoredAny>(&text).is_err() {
-        return text;
-    }
-    let mut json = Vec::new();
-    write_compact_json(text.as_bytes(), &mut json);
-    String::from_utf8(json).unwrap_or(text)
 }
 
 pub(super) fn form(
@@ -286,15 +231,15 @@ pub(super) fn form(
     original: Option<&Original>,
     failure: Option<&Failure>,
 ) -> Page {
-    let formats = [Format::Hex, Format::Base64]
+    let formats = [Format::Text, Format::Hex, Format::Base64]
         .into_iter()
         .chain(Format::FIXED_SIZE)
         .map(|format| (format.name(), format.name()));
-    let formats: Vec<_> = [("", "text")].into_iter().chain(formats).collect();
+    let formats: Vec<_> = [("", "auto")].into_iter().chain(formats).collect();
     let partition_hint = if original.is_some() {
         "the same, unless the key or topic changes"
     } else {
-        "chosen by key, as in the Java producer"
+        "chosen by key, as for the topic's other keys"
     };
     let body = html! {
         @if let Some(Original { message, is_value_indented, .. }) = original {
@@ -317,10 +262,10 @@ pub(super) fn form(
                 (select_field("Value format", "value_format", &record_form.value_format, &formats))
             }
             @if cluster.has_schema_registry() {
-                p.faint { "With a subject, enter the key or value as JSON. It is encoded with the subject's latest version." }
+                p.faint { "With a subject, enter the key or value as JSON. To send plain text to a topic that has one, select the format text." }
                 div.fields {
-                    (field("Key subject", "key_subject", &record_form.key_subject, "none: plain text"))
-                    (field("Value subject", "value_subject", &record_form.value_subject, "none: plain text"))
+                    (field("Key subject", "key_subject", &record_form.key_subject, "the topic's, if it has one"))
+                    (field("Value subject", "value_subject", &record_form.value_subject, "the topic's, if it has one"))
                 }
                 details open[!record_form.key_message.is_empty() || !record_form.value_message.is_empty()] {
                     summary { "Protobuf message types" }

@@ -2,6 +2,7 @@
 
 use axum::extract::{Form, Query};
 use klamm_metadata::{CLIENT_ID, ClientQuotaEntity, IP, USER};
+use klamm_record_text::units;
 use maud::html;
 
 use super::{FieldList, FormResult, Page, PageResult, Section, Visit, field, finish_form, form_page};
@@ -34,6 +35,20 @@ pub(crate) async fn submit(
     let altered = async {
         let entity = existing.clone().map_or_else(|| parse_entity(&fields), Ok)?;
         let limits = parse_limits(&fields, &entity, existing.is_some())?;
+        if limits.is_empty() {
+            return Ok("/quotas?done=unedited".to_owned());
+        }
+        let published = console.cluster.published();
+        let stored = published
+            .image
+            .client_quotas
+            .get(&entity)
+            .filter(|_| existing.is_none());
+        if stored.is_some_and(|stored| limits.iter().any(|(key, _)| stored.contains_key(*key))) {
+            return Err(Failure::invalid(
+                "This limit is already set. To change it, select Edit in the list of quotas.",
+            ));
+        }
         alter_quotas(&console.cluster.on_behalf_of(&visitor), &entity, &limits).await?;
         Ok("/quotas?done=quotas-altered".to_owned())
     };
@@ -78,7 +93,7 @@ fn parse_entity(fields: &FieldList) -> Result<ClientQuotaEntity, Failure> {
     Ok(ClientQuotaEntity(parts))
 }
 
-/// Parses the limits. An empty field removes its limit only if the form has shown the entity's current limits.
+/// Parses the edited limits. An empty field removes its limit only if the form has shown the entity's current limits.
 fn parse_limits(
     fields: &FieldList,
     entity: &ClientQuotaEntity,
@@ -87,26 +102,29 @@ fn parse_limits(
     let mut limits = Vec::new();
     for (key, label) in LIMITS {
         let text = fields.get(key);
-        if text.is_empty() || fields.get("action") == "remove" {
+        let removes_all = fields.get("action") == "remove";
+        if !removes_all && !fields.is_edited(key) {
+            continue;
+        }
+        if text.is_empty() || removes_all {
             limits.extend((is_existing && applies_to(key, entity)).then_some((key, None)));
         } else if !applies_to(key, entity) {
             return Err(Failure::invalid(format!(
                 "Clear “{label}”: connections are limited per IP address, and the rest per user or client ID."
             )));
         } else {
-            let value = text
-                .parse()
-                .ok()
-                .filter(|value: &f64| value.is_finite() && *value > 0.0);
+            let size = || units::parse_bytes(text.trim_end_matches("/s")).filter(|_| key.ends_with("_byte_rate"));
+            let value = text.parse().ok().or_else(|| Some(size()? as f64));
+            let value = value.filter(|value| value.is_finite() && *value > 0.0);
             let invalid = || {
                 Failure::invalid(format!(
-                    "“{label}” must be a positive number without a unit, not “{text}”."
+                    "“{label}” must be a positive number, or bytes such as 10MiB, not “{text}”."
                 ))
             };
             limits.push((key, Some(value.ok_or_else(invalid)?)));
         }
     }
-    if limits.is_empty() {
+    if limits.is_empty() && !is_existing {
         Err(Failure::invalid("Enter at least one limit."))
     } else {
         Ok(limits)
@@ -140,6 +158,7 @@ fn form(existing: Option<&ClientQuotaEntity>, fields: &FieldList, failure: Optio
             div.fields {
                 @for (key, label) in LIMITS {
                     @if existing.is_none_or(|entity| applies_to(key, entity)) { (field(label, key, fields.get(key), "not set")) }
+                    @if existing.is_some() { (fields.loaded_value(key)) }
                 }
             }
             p.faint { "Each limit applies per broker." }

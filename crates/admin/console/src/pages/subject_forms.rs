@@ -2,14 +2,16 @@
 
 use axum::Extension;
 use axum::extract::{Form, Query};
-use axum::response::IntoResponse;
-use klamm_registry_client::RegisteredSchema;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Redirect};
+use klamm_registry_client::{RegisteredSchema, RegistryClient};
 use maud::{Html, html};
 use serde::Deserialize;
 
 use super::subject::{load_version, subject_url};
 use super::{
-    FormResult, Page, PageResult, Section, Visit, field, finish_form, form_page, parse_number, select_field, text_area,
+    FieldList, FormResult, Page, PageResult, Section, Visit, field, finish_form, form_page, parse_number, select_field,
+    text_area,
 };
 use crate::cluster::Cluster;
 use crate::cluster::schema_changes::SubjectChange;
@@ -28,7 +30,6 @@ pub(crate) struct Fields {
     schema: String,
     /// A JSON array, as in the REST API.
     references: String,
-    level: String,
     /// The selected button or option: `check`, or `subject` to delete all versions.
     action: String,
 }
@@ -71,7 +72,7 @@ pub(crate) async fn register_page(Visit(console, visitor): Visit, Query(mut fiel
             .compute(move || indent_json(&template.schema))
             .await;
     }
-    Ok(registration_form(&fields, None, false))
+    Ok(registration_form(&fields, None, ""))
 }
 
 pub(crate) async fn register(
@@ -80,40 +81,62 @@ pub(crate) async fn register(
     Form(fields): Form<Fields>,
 ) -> FormResult {
     let subject = fields.name.trim();
-    let is_check = fields.action == "check";
     let outcome = async {
         let schema = fields.parse_schema()?;
         let client = SubjectChange::Register.authorize(&console.cluster, &visitor, peer, subject)?;
-        if !is_check {
-            return query(
-                &visitor,
-                "register the schema",
-                client.register(subject, &schema, false),
-            )
-            .await
-            .map(drop);
+        if fields.action == "check" {
+            return check(&visitor, &client, subject, &schema)
+                .await
+                .map(|verdict| registration_form(&fields, None, verdict).into_response());
         }
-        let problems = query(
+        let before = list_versions(&visitor, &client, subject).await?;
+        if let Err(failure) = query(
             &visitor,
-            "check the schema",
-            client.check_compatibility(subject, &schema),
+            "register the schema",
+            client.register(subject, &schema, false),
         )
-        .await?;
-        if problems.is_empty() {
-            Ok(())
-        } else {
-            Err(Failure::invalid(format!(
-                "The schema is incompatible: {}",
-                problems.join(" ")
-            )))
+        .await
+        {
+            // The check lists the incompatibilities one by one.
+            let checked = check(&visitor, &client, subject, &schema).await.err();
+            return Err(checked.filter(|checked| !checked.details.is_empty()).unwrap_or(failure));
         }
+        let is_new = list_versions(&visitor, &client, subject).await? != before;
+        let done = if is_new { "registered" } else { "known" };
+        Ok(Redirect::to(&url("/subject", &[("name", subject), ("done", done)])).into_response())
+    };
+    Box::pin(outcome)
+        .await
+        .or_else(|failure| finish_form(Err(failure), |failure| registration_form(&fields, failure, "")))
+}
+
+/// Returns the sentence about a schema that the subject would accept.
+async fn check(
+    visitor: &Visitor,
+    client: &RegistryClient,
+    subject: &str,
+    schema: &RegisteredSchema,
+) -> Result<&'static str, Failure> {
+    let details = query(visitor, "check the schema", client.check_compatibility(subject, schema)).await?;
+    if !details.is_empty() {
+        return Err(Failure {
+            details,
+            ..Failure::invalid("The schema is incompatible:")
+        });
     }
-    .await;
-    if is_check && outcome.is_ok() {
-        return Ok(registration_form(&fields, None, true).into_response());
+    if list_versions(visitor, client, subject).await?.is_empty() {
+        return Err(Failure::not_found(format!(
+            "Subject {subject} does not exist, so there is no version to compare with. Correct its name, or register its first version."
+        )));
     }
-    let outcome = outcome.map(|()| url("/subject", &[("name", subject), ("done", "registered")]));
-    finish_form(outcome, |failure| registration_form(&fields, failure, false))
+    Ok("The schema is compatible. The check has changed nothing.")
+}
+
+async fn list_versions(visitor: &Visitor, client: &RegistryClient, subject: &str) -> Result<Vec<i32>, Failure> {
+    match query(visitor, "list the versions", client.versions(subject)).await {
+        Err(failure) if failure.status == StatusCode::NOT_FOUND => Ok(Vec::new()),
+        versions => versions,
+    }
 }
 
 pub(crate) async fn level_page(
@@ -128,25 +151,29 @@ pub(crate) async fn level_page(
         client.compatibility_level(&params.name),
     )
     .await?;
-    Ok(level_form(&params.name, &level.unwrap_or_default(), None))
+    let fields = FieldList(vec![("level".to_owned(), level.unwrap_or_default())]);
+    Ok(level_form(&params.name, &fields, None))
 }
 
 pub(crate) async fn set_level(
     Visit(console, visitor): Visit,
     Extension(peer): PeerExtension,
     Query(params): Query<Fields>,
-    Form(fields): Form<Fields>,
+    Form(fields): Form<FieldList>,
 ) -> FormResult {
     let subject = params.name.as_str();
     let client = SubjectChange::Configure.authorize(&console.cluster, &visitor, peer, subject)?;
+    if !fields.is_edited("level") {
+        return Ok(Redirect::to(&url("/subject", &[("name", subject), ("done", "unedited")])).into_response());
+    }
     let outcome = query(
         &visitor,
         "set the compatibility level",
-        client.set_compatibility_level(subject, &fields.level),
+        client.set_compatibility_level(subject, fields.get("level")),
     )
     .await;
     let outcome = outcome.map(|()| url("/subject", &[("name", subject), ("done", "altered")]));
-    finish_form(outcome, |failure| level_form(subject, &fields.level, failure))
+    finish_form(outcome, |failure| level_form(subject, &fields, failure))
 }
 
 pub(crate) async fn delete_page(
@@ -212,10 +239,10 @@ impl Fields {
     }
 }
 
-fn registration_form(fields: &Fields, failure: Option<&Failure>, is_compatible: bool) -> Page {
+fn registration_form(fields: &Fields, failure: Option<&Failure>, verdict: &str) -> Page {
     let formats = [("AVRO", "Avro"), ("PROTOBUF", "Protobuf"), ("JSON", "JSON Schema")];
     let form = html! {
-        @if is_compatible { p.notice.good role="status" { "The schema is compatible. The check has changed nothing." } }
+        @if !verdict.is_empty() { p.notice.good role="status" { (verdict) } }
         form.column.schema method="post" action="/subject/register" {
             div.fields { (field("Subject", "name", &fields.name, "orders-value")) (select_field("Format", "format", &fields.format, &formats)) }
             (text_area("Schema text", "schema", &fields.schema, ""))
@@ -229,14 +256,15 @@ fn registration_form(fields: &Fields, failure: Option<&Failure>, is_compatible: 
     form_page(Section::Schemas, "Register a schema", failure, form)
 }
 
-fn level_form(subject: &str, level: &str, failure: Option<&Failure>) -> Page {
+fn level_form(subject: &str, fields: &FieldList, failure: Option<&Failure>) -> Page {
     let form = html! {
         p.prose {
             "With BACKWARD, a new schema must be able to read the records of the previous version. FORWARD requires the reverse, "
             "and FULL requires both. A transitive level checks all earlier versions."
         }
         form.row method="post" {
-            (select_field("Compatibility level", "level", level, &LEVELS.map(|level| (level, level))))
+            (select_field("Compatibility level", "level", fields.get("level"), &LEVELS.map(|level| (level, level))))
+            (fields.loaded_value("level"))
             button.first { "Save" } a.button href=(subject_url(subject, None)) { "Cancel" }
         }
     };

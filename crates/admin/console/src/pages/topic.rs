@@ -70,6 +70,12 @@ pub(crate) async fn page(
                 (figure("Consumed", or_dash(rates.map(|rates| format!("{}/s", bytes(rates.bytes_out.into()))))))
                 (figure("Retention", topics::visible_retention(cluster, &visitor, &name)))
             }
+            @if records == Some(0) && bounds.values().any(|bounds| bounds.end > 0) {
+                p.faint {
+                    "All records are deleted. The size includes their files until the brokers remove them, and the lag of a group "
+                    "includes them until the group reads again."
+                }
+            }
             @if cluster.has_schema_registry() && visitor.sees_subject(&RecordPart::Value.subject(&name)) {
                 p { a.button href=(url("/subjects", &[("topic", &name)])) { "Schemas of this topic" } }
             }

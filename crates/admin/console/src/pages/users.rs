@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use axum::extract::{Form, Query};
+use axum::http::StatusCode;
 use klamm_sasl::{ITERATIONS_MIN, ScramMechanism};
 use maud::{Html, html};
 use serde::Deserialize;
@@ -12,7 +13,7 @@ use crate::cluster::Cluster;
 use crate::cluster::security::{credentials_of, delete_user, require_other_than_node, set_password};
 use crate::failure::Failure;
 use crate::render::{Paging, name, table, url};
-use crate::visitor::Permission;
+use crate::visitor::{Permission, Visitor};
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -141,6 +142,7 @@ pub(crate) async fn change_password(
 pub(crate) async fn delete_page(Visit(console, visitor): Visit, Query(params): Query<Params>) -> PageResult {
     visitor.require(Permission::AlterUsers)?;
     find_editable(&console.cluster, &params.name)?;
+    require_other_than_visitor(&visitor, &params.name)?;
     Ok(deletion_form(&console.cluster, &params.name, None))
 }
 
@@ -151,6 +153,7 @@ pub(crate) async fn delete(
 ) -> FormResult {
     visitor.require(Permission::AlterUsers)?;
     require_other_than_node(&console.cluster, &params.name)?;
+    require_other_than_visitor(&visitor, &params.name)?;
     let deleted = async {
         if fields.name.trim() != params.name.trim() {
             return Err(Failure::invalid("The name does not match. Nothing was deleted."));
@@ -161,6 +164,15 @@ pub(crate) async fn delete(
     finish_form(deleted.await, |failure| {
         deletion_form(&console.cluster, &params.name, failure)
     })
+}
+
+/// Keeps one administrator in every case, because only another administrator can delete a user.
+fn require_other_than_visitor(visitor: &Visitor, user: &str) -> Result<(), Failure> {
+    if visitor.user.as_deref() != Some(user) {
+        return Ok(());
+    }
+    let reason = "You cannot delete your own user, because that could lock everyone out. Another administrator can.";
+    Err(Failure::new(StatusCode::CONFLICT, reason))
 }
 
 impl Fields {

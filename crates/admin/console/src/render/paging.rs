@@ -38,13 +38,22 @@ impl Paging {
     /// the parameter `key`.
     pub(crate) fn links(self, path: &str, query: &[(&str, &str)], key: &str) -> Html {
         let to = |number: usize| url(path, &[query, &[(key, &number.to_string())]].concat());
+        self.render(|number, label, rel| html! { a.button href=(to(number)) rel=(rel) { (label) } })
+    }
+
+    /// Like [`Self::links`], but submits the enclosing form, so that its entries stay.
+    pub(crate) fn buttons(self, key: &str) -> Html {
+        self.render(|number, label, _| html! { button name=(key) value=(number) { (label) } })
+    }
+
+    fn render(self, control: impl Fn(usize, &str, &str) -> Html) -> Html {
         let last = (self.number * ROWS).min(self.total);
         html! {
             @if !self.is_single_page() {
                 p.paging {
                     span.faint { (count(self.first() + 1)) " to " (count(last)) " of " (count(self.total)) }
-                    @if self.number > 1 { a.button href=(to(self.number - 1)) rel="prev" { "Previous" } }
-                    @if last < self.total { a.button href=(to(self.number + 1)) rel="next" { "Next" } }
+                    @if self.number > 1 { (control(self.number - 1, "Previous", "prev")) }
+                    @if last < self.total { (control(self.number + 1, "Next", "next")) }
                 }
             }
         }

@@ -122,7 +122,7 @@ pub(super) fn to_creation(entry: &AclEntry) -> Result<Acl, String> {
     })
 }
 
-fn describe(acl: &AclEntry) -> String {
+pub(super) fn describe(acl: &AclEntry) -> String {
     format!(
         "{} {} to {} from {} on {} {} '{}'",
         acl.permission, acl.operation, acl.principal, acl.host, acl.pattern_type, acl.resource_type, acl.resource_name

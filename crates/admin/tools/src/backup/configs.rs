@@ -18,6 +18,7 @@ use super::section::Section;
 use crate::config_overrides::{VisibleOverrides, read_overrides};
 use crate::failure::{Failure, Outcome};
 use crate::topic_scan::list_config_resources;
+use crate::verbs::retention::describe_deletions;
 
 /// The configs that the file specifies for one resource, and those that the resource has.
 pub(super) struct ConfigComparison<'a> {
@@ -193,7 +194,7 @@ pub(super) async fn import(
     Ok(())
 }
 
-/// Sets the missing configs of one resource. Configs that differ or that change a live topic need `--overwrite`.
+/// Sets the missing configs of one resource. Configs that differ, that the file lacks or that change a live topic need `--overwrite`.
 /// Returns whether the file and the resource differ.
 pub(super) async fn apply(
     importer: &Importer,
@@ -221,7 +222,7 @@ pub(super) async fn apply(
         if key.starts_with(MIRROR_STATE_PREFIX) {
             journal.skipped(section, &setting, "only klamm mirror changes the state of mirrors")?;
         } else if importer.options.overwrites || !changes_live_topics && (existing.is_none() || raises_min_isr) {
-            changes.push((key, value));
+            changes.push((key.clone(), Some(value.clone())));
         } else if raises_min_isr && importer.is_recovery {
             journal.failed(section, &format!("set {setting}"), WEAKER_MIN_ISR)?;
         } else {
@@ -233,13 +234,74 @@ pub(super) async fn apply(
             journal.skipped(section, &setting, reason)?;
         }
     }
+    for (key, value) in find_surplus(comparison) {
+        differs = true;
+        let setting = format!("{} of {subject}", describe_setting(scope, key, value));
+        match scope {
+            // A broker's configs can belong to its host, and the controller sets some defaults itself.
+            Scope::Broker => journal.kept(&setting)?,
+            _ if importer.options.overwrites => changes.push((key.clone(), None)),
+            _ => journal.skipped(section, &setting, "only the cluster has it; --overwrite removes it")?,
+        }
+    }
     if !changes.is_empty() {
-        let result = set_configs(importer, comparison, &changes).await?;
-        let settings = changes.iter().map(|(key, value)| describe_setting(scope, key, value));
-        let change = format!("set {} for {subject}", settings.collect::<Vec<_>>().join(", "));
-        journal.record(section, &change, result)?;
+        Box::pin(change_configs(importer, section, comparison, &changes, journal)).await?;
     }
     Ok(differs)
+}
+
+/// Returns the resource's configs that an export would have included, but that the file lacks.
+fn find_surplus<'a>(comparison: &ConfigComparison<'a>) -> Vec<(&'a String, &'a str)> {
+    // The overrides of a topic that a restore has just created are those of its bucket.
+    if comparison.resource_type == resource_type::TOPIC && !comparison.affects_live_topics {
+        return Vec::new();
+    }
+    let visible = comparison
+        .current
+        .iter()
+        .filter_map(|(key, value)| Some((key, value.as_deref()?)));
+    let is_surplus = |(key, value): &(&String, &str)| {
+        let is_state = key.starts_with(BALANCER_STATE_PREFIX) || key.starts_with(MIRROR_STATE_PREFIX);
+        let is_exported =
+            !is_state && !is_throttle_list(key) && !is_secret_key(key) && !is_url_with_secrets(key, value);
+        is_exported && !comparison.wanted.contains_key(*key)
+    };
+    visible.filter(is_surplus).collect()
+}
+
+pub(super) fn is_throttle_list(key: &str) -> bool {
+    key.ends_with(".replication.throttled.replicas")
+}
+
+/// Sets configs, or removes those without a value. It asks before a change that deletes records, as `klamm topic alter` does.
+async fn change_configs(
+    importer: &Importer,
+    section: Section,
+    comparison: &ConfigComparison<'_>,
+    changes: &[(String, Option<String>)],
+    journal: &mut Journal<'_, '_>,
+) -> Outcome {
+    let ConfigComparison { name, subject, .. } = comparison;
+    let scope = scope_of(comparison.resource_type);
+    let describe = |(key, value): &(String, Option<String>)| match value {
+        Some(value) => describe_setting(scope, key, value),
+        None => format!("{key} to its default"),
+    };
+    let change = format!(
+        "set {} for {subject}",
+        Vec::from_iter(changes.iter().map(describe)).join(", ")
+    );
+    if scope == Scope::Topic && comparison.affects_live_topics {
+        let losses = describe_deletions(&importer.admin, name, changes).await?;
+        let losses = Vec::from_iter(losses.iter().map(|loss| format!("Topic {name}: {loss}")));
+        let question = format!("Delete the records of {name} that the file's configs do not keep?");
+        let asks = !losses.is_empty() && !importer.options.is_dry_run && !importer.options.is_confirmed;
+        if !journal.confirm(&losses, asks.then_some(&question))? {
+            return Ok(journal.failed(section, &change, "it was not confirmed")?);
+        }
+    }
+    let result = set_configs(importer, comparison, changes).await?;
+    Ok(journal.record(section, &change, result)?)
 }
 
 /// Compares two values as the broker parses them, because it describes `0.50` as `0.5` and `a, b` as `a,b`.
@@ -262,12 +324,12 @@ fn is_topic_default(key: &str) -> bool {
 async fn set_configs(
     importer: &Importer,
     comparison: &ConfigComparison<'_>,
-    changes: &[(&String, &String)],
+    changes: &[(String, Option<String>)],
 ) -> Result<Result<(), ClientError>, ClientError> {
-    let config = |&(key, value): &(&String, &String)| AlterableConfig {
+    let config = |(key, value): &(String, Option<String>)| AlterableConfig {
         name: key.clone(),
-        config_operation: SET,
-        value: Some(value.clone()),
+        config_operation: if value.is_some() { SET } else { DELETE },
+        value: value.clone(),
         ..Default::default()
     };
     let resource = (comparison.name.to_owned(), changes.iter().map(config).collect());
@@ -324,8 +386,9 @@ fn type_id(kind: ConfigKind) -> i8 {
 const CHANGES_LIVE_TOPICS: &str = "it could change an existing topic; --overwrite sets it";
 const WEAKER_MIN_ISR: &str = "it could change an existing topic, but the imported topics are less durable without it; \
     --only configs --overwrite sets it";
-/// The operation of IncrementalAlterConfigs that sets a value.
+/// The operations of IncrementalAlterConfigs.
 const SET: i8 = 0;
+const DELETE: i8 = 1;
 
 #[cfg(test)]
 mod tests {

@@ -123,7 +123,7 @@ async fn read_cluster(
     Ok(backup)
 }
 
-async fn read_section(
+pub(super) async fn read_section(
     admin: &Admin,
     section: Section,
     existing: &Topics,

@@ -15,7 +15,7 @@ use super::inventory::Inventory;
 use super::journal::Journal;
 use super::schemas::SchemaImport;
 use super::section::Section;
-use super::{Clients, STANDARD_STREAM, ScopeArgs, acls, configs, offsets, old_configs, quotas, topics};
+use super::{Clients, STANDARD_STREAM, ScopeArgs, acls, configs, export, offsets, old_configs, quotas, topics};
 use crate::connection::ConnectionArgs;
 use crate::failure::{Failure, Outcome, failure};
 use crate::java;
@@ -36,9 +36,12 @@ pub(crate) struct ImportArgs {
     #[arg(long)]
     dry_run: bool,
     /// Also change configs, quotas, offsets, registry modes and soft deletions that have another value in the cluster, and the
-    /// configs and partition counts of existing topics
+    /// configs and partition counts of existing topics; remove their configs that the file lacks
     #[arg(long)]
     overwrite: bool,
+    /// Do not prompt before a change that deletes records
+    #[arg(short, long)]
+    yes: bool,
     /// Keep every offset as it is in the file, even if its group then skips records
     #[arg(long)]
     exact_offsets: bool,
@@ -65,6 +68,9 @@ pub(super) struct Importer {
 pub(super) struct ImportOptions {
     pub(super) is_dry_run: bool,
     pub(super) overwrites: bool,
+    pub(super) is_confirmed: bool,
+    /// Whether `--topic` has reduced the file.
+    has_selected_topics: bool,
     pub(super) keeps_exact_offsets: bool,
     pub(super) assumes_same_records: bool,
     pub(super) replication_factor: Option<i16>,
@@ -88,6 +94,8 @@ pub(crate) async fn run(args: &ImportArgs, connection: &ConnectionArgs, terminal
         is_unverified: args.scope.unverified,
         creates_tiered_topics: args.empty_tiered_topics,
         overwrites: args.overwrite,
+        is_confirmed: args.yes,
+        has_selected_topics: !args.topic.is_empty(),
         keeps_exact_offsets: args.exact_offsets,
         assumes_same_records: args.assume_same_records,
         replication_factor: args.replication_factor,
@@ -203,7 +211,56 @@ async fn apply(
             Section::Acls => acls::import(importer, &backup.acls, journal).await?,
         }
     }
+    if importer.options.is_dry_run && !importer.options.has_selected_topics {
+        Box::pin(list_surplus(importer, backup, journal)).await?;
+    }
     Ok(())
+}
+
+/// Names the topics, configs, quotas and ACLs that only the cluster has, in the sections that the file has entries of.
+async fn list_surplus(importer: &Importer, backup: &Backup, journal: &mut Journal<'_, '_>) -> Outcome {
+    for &section in &importer.options.sections {
+        let known = describe_entries(backup, section);
+        let mut current = Backup::default();
+        if !known.is_empty() {
+            export::read_section(&importer.admin, section, &importer.inventory.topics, &mut current).await?;
+        }
+        describe_entries(&current, section)
+            .difference(&known)
+            .try_for_each(|subject| journal.kept(subject))?;
+    }
+    Ok(())
+}
+
+fn describe_entries(backup: &Backup, section: Section) -> BTreeSet<String> {
+    match section {
+        Section::Configs | Section::BrokerConfigs => {
+            let entries = config_entries(backup, section).into_iter();
+            entries
+                .map(|entry| format!("the configs of {}", entry.subject()))
+                .collect()
+        }
+        Section::Topics => backup
+            .topics
+            .iter()
+            .map(|topic| format!("topic {}", topic.name))
+            .collect(),
+        Section::Quotas => {
+            let limits = backup
+                .quotas
+                .iter()
+                .flat_map(|entry| entry.limits.keys().map(move |key| (key, entry)));
+            limits
+                .map(|(key, entry)| format!("{key} of {}", entry.subject()))
+                .collect()
+        }
+        Section::Acls => backup
+            .acls
+            .iter()
+            .map(|acl| format!("the ACL {}", acls::describe(acl)))
+            .collect(),
+        Section::Schemas | Section::Offsets => BTreeSet::new(),
+    }
 }
 
 async fn import_schemas(schemas: Option<SchemaImport<'_>>, journal: &mut Journal<'_, '_>) -> Outcome {

@@ -9,6 +9,7 @@ use super::section::Section;
 use crate::java;
 use crate::progress::Progress;
 use crate::terminal::{Terminal, printable};
+use crate::verbs::prompt;
 
 pub(super) struct Journal<'a, 'b> {
     terminal: &'a mut Terminal<'b>,
@@ -59,6 +60,20 @@ impl<'a, 'b> Journal<'a, 'b> {
     pub(super) fn skipped(&mut self, section: Section, subject: &str, reason: &str) -> io::Result<()> {
         self.count(section).skipped += 1;
         self.print(&format!("skipped  {subject}: {reason}"))
+    }
+
+    /// Prints a difference that no import changes, and that the summary does not count.
+    pub(super) fn kept(&mut self, subject: &str) -> io::Result<()> {
+        self.print(&format!("kept     {subject}: only the cluster has it"))
+    }
+
+    /// Prints what a change deletes. Returns `false` if the user, who is asked only with a `question`, declines it.
+    pub(super) fn confirm(&mut self, losses: &[String], question: Option<&str>) -> io::Result<bool> {
+        losses.iter().try_for_each(|loss| self.terminal.error_line(loss))?;
+        Ok(question.is_none_or(|question| {
+            self.progress
+                .suspend(|| prompt::confirm(question, self.terminal).is_ok())
+        }))
     }
 
     /// Records an entry that the cluster already has.

@@ -53,7 +53,7 @@ pub(super) async fn export(
         if unfinished.contains(&topic.id) {
             return ClientError::check(ErrorCode::INVALID_CONFIG.0, Some(&unfinished_restore(&name)));
         }
-        overrides.retain(|key, _| !key.ends_with(".replication.throttled.replicas"));
+        overrides.retain(|key, _| !configs::is_throttle_list(key));
         if topic.has_uneven_replication {
             let factor = topic.replication_factor;
             backup.not_exported.push(format!("the different replication factors of topic {name}; an import gives every partition the highest, {factor}"));

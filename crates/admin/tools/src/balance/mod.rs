@@ -14,10 +14,10 @@ use std::time::Duration;
 
 use klamm_balancer::{BalancerMode, Monitor, Observation};
 use klamm_client::Replica;
-use klamm_planner::{Assignment, Goal, Note, Plan, Scope};
+use klamm_planner::{Assignment, ByteSize, Goal, Note, Plan, Scope, Target};
 
 use self::args::Action;
-use crate::connection::ConnectionArgs;
+use crate::connection::{ClusterTarget, ConnectionArgs};
 use crate::failure::{Failure, Outcome, bail, failure};
 use crate::reassign_partitions::assignment::{ReassignmentFile, format_assignment};
 use crate::terminal::Terminal;
@@ -41,7 +41,7 @@ pub(crate) async fn run(args: &BalanceArgs, connection: &ConnectionArgs, termina
     let file = options.goals.reassignment_json_file.as_deref();
     let assignments = file.map(|path| read_assignments(path, terminal)).transpose()?;
     let mut session = Session::open(&target, &options, terminal).await?;
-    session.request.assignments = assignments;
+    session.request.target = assignments.map(Target::Assignments);
     let settings = &mut session.request.settings;
     // Unlike a stopped broker, a failed disk does not return by itself, so a command does not wait for it.
     settings.options.failed_after = settings.options.has(Goal::Replicas).then_some(Duration::ZERO);
@@ -55,6 +55,29 @@ pub(crate) async fn run(args: &BalanceArgs, connection: &ConnectionArgs, termina
         Action::Status { .. } => status(session, terminal).await,
         Action::Cancel(_) => cancel(session, terminal).await,
     }
+}
+
+/// Adds or removes replicas until each partition of a topic has `factor` of them.
+pub(crate) async fn change_replication_factor(
+    cluster: &ClusterTarget,
+    topic: &str,
+    factor: usize,
+    options: &SessionOptions,
+    terminal: &mut Terminal<'_>,
+) -> Outcome {
+    let mut session = Session::open(cluster, options, terminal).await?;
+    let topic = topic.to_owned();
+    session.request.target = Some(Target::ReplicationFactor { topic, factor });
+    // An offline partition of another topic is no reason to leave this one with too few replicas.
+    session.request.ignores_offline = true;
+    let (_, plan) = make_plan(&mut session).await?;
+    reject_impossible(&plan, Scope::Cluster, &session, terminal)?;
+    if plan.copies_count() > 0 {
+        let [bytes, rate] = [plan.bytes(), session.request.settings.throttle].map(ByteSize);
+        let replicas = counted(plan.copies_count(), "replica");
+        terminal.error_line(format!("Adding {replicas} with {bytes}, at up to {rate}/s per broker."))?;
+    }
+    execute(&mut session, false, terminal).await.map(drop)
 }
 
 fn read_assignments(path: &str, terminal: &Terminal<'_>) -> Result<Vec<Assignment>, Failure> {
@@ -86,7 +109,7 @@ fn read_assignments(path: &str, terminal: &Terminal<'_>) -> Result<Vec<Assignmen
 
 async fn make_plan(session: &mut Session) -> Result<(Observation, Plan), Failure> {
     let options = &session.request.settings.options;
-    if options.has(Goal::Traffic) && session.request.assignments.is_none() {
+    if options.has(Goal::Traffic) && session.request.target.is_none() {
         session.observer.prepare_traffic().await?;
     }
     let observation = session.observer.observe_all(options).await?;
@@ -96,8 +119,8 @@ async fn make_plan(session: &mut Session) -> Result<(Observation, Plan), Failure
     {
         bail!("Broker {broker} is not registered.");
     }
-    let plan = match &session.request.assignments {
-        Some(assignments) => klamm_planner::plan_assignment(&observation.snapshot, options, assignments),
+    let plan = match &session.request.target {
+        Some(target) => target.plan(&observation.snapshot, options),
         None => observation.plan(&session.cluster, options).await,
     };
     Ok((observation, plan))

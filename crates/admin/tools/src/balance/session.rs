@@ -50,7 +50,7 @@ impl Session {
             request: RunRequest {
                 holder: RunHolder::Tool,
                 settings,
-                assignments: None,
+                target: None,
                 ignores_offline: options.execution.ignore_offline,
             },
             deadline,

@@ -1,18 +1,18 @@
-//! `klamm consume`: prints the records of a topic. A group commits a record only after it was written to standard output.
+//! `klamm consume`: prints the records of a topic. A group commits a record only after it has left standard output.
 
-use std::io::stdout;
 use std::pin::pin;
-use std::sync::Arc;
+use std::time::Duration;
 
-use klamm_client::{Client, ConsumerConfig, IsolationLevel, StartOffset};
-use klamm_types::TopicPartition;
-use rustix::fs::{FileType, fstat};
+use klamm_client::{ConsumerConfig, IsolationLevel, StartOffset};
+use klamm_io::time;
 
-use super::parse_separator;
 use super::printer::{Layout, Printer, print, print_in_background};
-use super::selection::{SelectionArgs, list_ranges, report_open_transactions};
+use super::scan::end_offsets;
+use super::selection::{SelectionArgs, list_ranges};
+use super::stored_position::StoredPosition;
 use super::tail::{Ranges, Tail};
 use super::template::Template;
+use super::{parse_separator, pipe};
 use crate::failure::{Failure, Outcome, bail, failure};
 use crate::record_source::{RecordSource, Subscription, Topics};
 use crate::terminal::{ShutdownSignals, Terminal};
@@ -42,20 +42,25 @@ pub(crate) struct ConsumeArgs {
 
 pub(crate) async fn run(args: &ConsumeArgs, session: &Session, terminal: &mut Terminal<'_>) -> Outcome {
     let selection = &args.selection;
-    let filter = selection.record_filter()?;
+    let times = selection.times(terminal)?;
+    let filter = selection.record_filter(times)?;
     let mut printer = Printer::new(session, selection.formats.formats(), filter, args.layout(), terminal);
-    let since = selection.since_ms(terminal)?;
+    let since = times.since_ms;
     let properties = selection.client_properties(session);
-    if args.json && selection.group.is_some() && writes_to_pipe(terminal) {
-        terminal.error_line(PIPE_WARNING)?;
-    }
     client_keys::warn_about_tuning(&properties, terminal)?;
     let mut config = consumer_config::from_properties(&properties)?;
     let client = &session.admin.client;
     let (partitions, _) = selection.find_partitions(client).await?;
-    let ranges = args
-        .find_ranges(client, &partitions, config.isolation, terminal)
-        .await?;
+    let stored = StoredPosition::read(&session.admin, selection, None).await?;
+    let mut ranges = if args.has_end() {
+        // The end is the high watermark, because committed records can follow an open transaction.
+        list_ranges(client, &partitions, IsolationLevel::ReadUncommitted).await?
+    } else if selection.tail.is_some() || selection.offset.is_some() {
+        list_ranges(client, &partitions, config.isolation).await?
+    } else {
+        Ranges::new()
+    };
+    let rest = selection.split_for_group(client, &mut ranges, times).await?;
     if let Some(count) = selection.tail {
         Tail {
             client,
@@ -68,16 +73,9 @@ pub(crate) async fn run(args: &ConsumeArgs, session: &Session, terminal: &mut Te
             return printer.check_all_decoded();
         }
     }
-    if args.has_end() {
-        config.end_offsets = Some(Arc::new(
-            ranges
-                .iter()
-                .map(|(partition, range)| (partition.clone(), range.end))
-                .collect(),
-        ));
-    }
+    config.end_offsets = args.has_end().then(|| end_offsets(&ranges));
     let start = args.start(since, &ranges, &config)?;
-    let mut source = RecordSource::new(client, &properties, config)?;
+    let mut source = RecordSource::new(client, &properties, config, stored.metadata)?;
     source.require_topic(&selection.topic);
     for partition in partitions {
         let after_tail = selection
@@ -93,7 +91,8 @@ pub(crate) async fn run(args: &ConsumeArgs, session: &Session, terminal: &mut Te
             creates_topic: false,
         });
     }
-    print_and_commit(source, printer, selection.max_messages.unwrap_or(u64::MAX), terminal).await
+    print_and_commit(source, printer, selection.max_messages.unwrap_or(u64::MAX), terminal).await?;
+    Box::pin(selection.check_rest(client, &rest, times, terminal)).await
 }
 
 async fn print_and_commit(
@@ -103,14 +102,32 @@ async fn print_and_commit(
     terminal: &mut Terminal<'_>,
 ) -> Outcome {
     let mut signals = terminal.listen_for_signals()?;
-    let outcome = Box::pin(print_records(
-        &mut source,
-        &mut printer,
-        count_max,
-        &mut signals,
-        terminal,
-    ))
-    .await;
+    let has_reader = source.is_group() && terminal.handles_signals && pipe::is_output_a_pipe();
+    let printing = async {
+        let printed = Box::pin(print_records(
+            &mut source,
+            &mut printer,
+            count_max,
+            &mut signals,
+            terminal,
+        ))
+        .await;
+        if has_reader {
+            time::sleep(READER_EXIT_TIME).await;
+        }
+        printed
+    };
+    let mut outcome = tokio::select! {
+        biased;
+        () = pipe::wait_until_closed(), if has_reader => Err(Failure::Done),
+        printed = printing => printed,
+    };
+    if has_reader && matches!(outcome, Err(Failure::Done)) {
+        source.stop_committing();
+        outcome = Err(failure!(
+            "The reader has closed the pipe, so the group did not commit the last records. To take only some, use --max-messages."
+        ));
+    }
     let closing = async {
         match source.close().await {
             Ok(true) => Ok(()),
@@ -147,31 +164,6 @@ impl ConsumeArgs {
         self.until_end || self.selection.until.is_some() || self.selection.tail.is_some() && !self.follow
     }
 
-    /// Returns the readable offsets of the selection, or no ranges if no option needs them.
-    async fn find_ranges(
-        &self,
-        client: &Client,
-        partitions: &[TopicPartition],
-        isolation: IsolationLevel,
-        terminal: &mut Terminal<'_>,
-    ) -> Result<Ranges, Failure> {
-        let selection = &self.selection;
-        if !self.has_end() {
-            if selection.tail.is_none() && selection.offset.is_none() {
-                return Ok(Ranges::new());
-            }
-            return list_ranges(client, partitions, isolation).await;
-        }
-        let logs = list_ranges(client, partitions, IsolationLevel::ReadUncommitted).await?;
-        let mut ranges = selection.apply_until(client, &logs, terminal).await?;
-        let consequence = "The output stops there. To read further, add -X isolation.level=read_uncommitted.";
-        let stable = report_open_transactions(client, &ranges, isolation, consequence, terminal).await?;
-        for (range, stable) in ranges.values_mut().zip(stable.into_values()) {
-            range.end = range.end.min(stable);
-        }
-        Ok(ranges)
-    }
-
     fn start(&self, since: Option<i64>, ranges: &Ranges, config: &ConsumerConfig) -> Result<StartOffset, Failure> {
         let selection = &self.selection;
         let Some(offset) = selection.checked_offset(ranges)? else {
@@ -182,11 +174,6 @@ impl ConsumeArgs {
         };
         Ok(StartOffset::At(offset))
     }
-}
-
-fn writes_to_pipe(terminal: &Terminal<'_>) -> bool {
-    terminal.handles_signals
-        && fstat(stdout()).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::Fifo)
 }
 
 async fn print_records(
@@ -246,8 +233,8 @@ async fn print_records(
     Ok(())
 }
 
-const PIPE_WARNING: &str = "WARN The group commits each record that is written to the pipe, even if the reader fails. \
-    To send records to another topic, use klamm copy --group.";
+/// The wait before the last commit for a reader such as `head`, which takes a whole block from the pipe and then exits.
+const READER_EXIT_TIME: Duration = Duration::from_millis(100);
 /// The default capacity of a pipe.
 const WRITE_BYTES: usize = 64 << 10;
 pub(crate) const EXAMPLES: &str = "Examples:

@@ -4,30 +4,28 @@
 //! It does not join its group, so a run after a kill need not wait for a session to expire.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::Duration;
 
-use klamm_client::{Client, ConsumedRecord, IsolationLevel, ProducerRecord, StartOffset};
-use klamm_io::time;
-use klamm_types::{ErrorCode, TopicPartition};
+use klamm_client::{Client, ConsumedRecord, ConsumerConfig, IsolationLevel, ProducerRecord, StartOffset};
+use klamm_record_text::KeyPlacement;
+use klamm_types::TopicPartition;
 
 use super::announce_flush;
+use super::copy_committer::{COMMIT_INTERVAL, Committer};
 use super::copy_sender::{CopySender, SourceOffset};
 use super::destination::{Destination, ReplayArgs};
-use super::key_order::KeyOrderCheck;
 use super::printer::{Layout, Printer};
+use super::scan::{count_offsets, end_offsets};
 use super::schema_mapper::SchemaMapper;
-use super::selection::{
-    SelectionArgs, find_offsets_at, find_open_transaction, list_ends, list_ranges, report_open_transactions,
-};
+use super::selection::{SelectionArgs, Times, find_offsets_at, list_ranges};
+use super::stored_position::StoredPosition;
 use super::tail::{Ranges, Tail};
 use crate::connection::ConnectionArgs;
+use crate::consumer_config;
 use crate::failure::{Failure, Outcome, bail, failure};
 use crate::progress_bar::ProgressBar;
 use crate::record_source::{RecordSource, Subscription, Topics};
 use crate::terminal::{Terminal, printable};
 use crate::verbs::Session;
-use crate::{consumer_config, java};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct CopyArgs {
@@ -64,23 +62,15 @@ pub(crate) struct CopyArgs {
 struct Copier<'a> {
     args: &'a CopyArgs,
     session: &'a Session,
-    target: &'a Session,
     filter: Printer<'a>,
     schemas: SchemaMapper<'a>,
     destination: Destination<'a>,
     sender: &'a CopySender,
-    key_order: Option<KeyOrderCheck>,
+    /// The source's partitioner. If one hash explains all keys, none is in two partitions, whose order would be unknown.
+    source_placement: KeyPlacement,
+    source_partition_count: usize,
+    times: Times,
     selected_count: u64,
-    /// Whether a transaction in the selection was open at the start.
-    awaits_transaction: bool,
-}
-
-/// Commits the acknowledged prefix of each source partition to the group.
-struct Committer<'a> {
-    args: &'a CopyArgs,
-    session: &'a Session,
-    sender: &'a CopySender,
-    committed: BTreeMap<i32, i64>,
 }
 
 /// A source record, with its copy unless the filter excludes it.
@@ -101,16 +91,34 @@ pub(crate) async fn run(args: &CopyArgs, session: &Session, terminal: &mut Termi
     let target = other.as_ref().unwrap_or(session);
     target.name_profile(terminal)?;
     let (partitions, partition_count) = args.selection.find_partitions(&session.admin.client).await?;
-    let sender = &CopySender::new(target, terminal)?;
-    let copier = Box::pin(Copier::new(args, session, target, sender, partition_count, terminal)).await;
-    let mut copier = copier.map_err(|failure| target.explain(failure))?;
-    let (mut source, ranges) = Box::pin(copier.open_source(&partitions, terminal)).await?;
-    let mut committer = Committer {
+    let found = Box::pin(find_destination(args, session, target, partition_count)).await;
+    let (mut destination, identity) = found.map_err(|failure| target.explain(failure))?;
+    let stored = StoredPosition::read(&session.admin, &args.selection, Some(identity)).await?;
+    let batch_bytes_max = Box::pin(destination.configs())
+        .await?
+        .and_then(|configs| configs.batch_bytes_max);
+    let sender = &CopySender::new(target, batch_bytes_max, terminal)?;
+    let copier = Box::pin(Copier::new(
         args,
         session,
+        destination,
         sender,
-        committed: BTreeMap::new(),
-    };
+        partition_count,
+        terminal,
+    ))
+    .await;
+    let mut copier = copier.map_err(|failure| target.explain(failure))?;
+    let client = &session.admin.client;
+    // The end is the high watermark, because committed records can follow an open transaction.
+    let mut ranges = list_ranges(client, &partitions, IsolationLevel::ReadUncommitted).await?;
+    let starts = Box::pin(copier.find_starts(&ranges, &stored, terminal)).await?;
+    let rest = args
+        .selection
+        .split_for_group(client, &mut ranges, copier.times)
+        .await?;
+    let mut source = copier.open_source(&mut ranges, &starts)?;
+    let group = args.selection.group.as_deref().filter(|_| !args.dry_run);
+    let mut committer = Committer::new(&session.admin, group, &args.selection.topic, &stored.metadata, sender);
     // This fails before the first record if the group has members or denies access.
     committer.commit().await?;
     let mut signals = terminal.listen_for_signals()?;
@@ -123,105 +131,95 @@ pub(crate) async fn run(args: &CopyArgs, session: &Session, terminal: &mut Termi
     let flushed = signals
         .run_until_signal(Box::pin(committer.commit_during(sender.flush())))
         .await;
-    let mut committed = signals.run_until_signal(committer.commit()).await;
-    if matches!(committed, Err(Failure::Exit(_))) {
-        // A signal only limits the time for the last commit.
-        let retried = time::timeout(LAST_COMMIT_TIMEOUT, committer.commit()).await;
-        committed = retried.unwrap_or(Ok(())).and(committed);
-    }
+    let committed = committer.commit_at_exit(&mut signals).await;
     sender.report_failures(&args.selection.topic, terminal)?;
     let finished = committed.and(flushed);
     let outcome = match outcome {
         Err(signal @ Failure::Exit(_)) => finished.and(Err(signal)),
+        Ok(()) if finished.is_ok() => Box::pin(args.selection.check_rest(client, &rest, copier.times, terminal)).await,
         outcome => outcome.and(finished),
     };
     copier.summarize(outcome.is_ok(), terminal).and(outcome)
+}
+
+/// Returns the destination with its identity.
+async fn find_destination<'a>(
+    args: &'a CopyArgs,
+    session: &Session,
+    target: &'a Session,
+    source_partition_count: usize,
+) -> Result<(Destination<'a>, String), Failure> {
+    let destination = Destination::find(&args.replay, target, &args.destination).await?;
+    let topic = printable(&args.destination);
+    if destination.partition_count == 0 {
+        bail!(
+            "Topic {topic} does not exist. To create it on the destination's cluster, run: \
+             klamm topic create {topic} --partitions {source_partition_count}{}",
+            target.cluster_option()
+        );
+    }
+    let identity = identify_topic(&args.destination, target).await?;
+    if args.selection.topic == args.destination && identity == identify_topic(&args.destination, session).await? {
+        bail!("The source and the destination are the same topic. For another cluster, add --to-profile.");
+    }
+    Ok((destination, identity))
 }
 
 impl<'a> Copier<'a> {
     async fn new(
         args: &'a CopyArgs,
         session: &'a Session,
-        target: &'a Session,
+        destination: Destination<'a>,
         sender: &'a CopySender,
         source_partition_count: usize,
         terminal: &mut Terminal<'_>,
     ) -> Result<Self, Failure> {
         let selection = &args.selection;
-        let filter = selection.record_filter()?;
-        let destination = Destination::find(&args.replay, target, &args.destination).await?;
-        let topic = printable(&args.destination);
-        if destination.partition_count == 0 {
-            bail!(
-                "Topic {topic} does not exist. To create it on the destination's cluster, run: \
-                 klamm topic create {topic} --partitions {source_partition_count}{}",
-                target.cluster_option()
-            );
-        }
-        if selection.topic == args.destination && is_same_topic(&selection.topic, session, target).await? {
-            bail!("The source and the destination are the same topic. For another cluster, add --to-profile.");
-        }
-        let checks_order = args.replay.repartition && !args.ignore_key_order;
-        let schemas = SchemaMapper::new(selection, session, &args.destination, target, terminal);
+        let times = selection.times(terminal)?;
+        let filter = selection.record_filter(times)?;
+        let schemas = SchemaMapper::new(selection, session, &args.destination, destination.session);
         Ok(Self {
             args,
             session,
-            target,
             schemas: Box::pin(schemas).await?,
             filter: Printer::new(session, selection.formats.formats(), filter, Layout::Nothing, terminal),
             destination,
             sender,
-            key_order: checks_order.then(|| KeyOrderCheck::new(source_partition_count)),
+            source_placement: KeyPlacement::default(),
+            source_partition_count,
+            times,
             selected_count: 0,
-            awaits_transaction: false,
         })
     }
 
-    /// Returns a consumer at the start of the selection, and the offsets that it will read.
-    async fn open_source(
-        &mut self,
-        partitions: &[TopicPartition],
-        terminal: &mut Terminal<'_>,
-    ) -> Result<(RecordSource, Ranges), Failure> {
+    fn consumer_config(&self) -> Result<ConsumerConfig, Failure> {
+        let config = consumer_config::from_properties(&self.args.selection.client_properties(self.session))?;
+        // A reset would silently skip the records that retention has deleted during the copy.
+        Ok(ConsumerConfig {
+            forbids_reset: true,
+            ..config
+        })
+    }
+
+    /// Moves the `ranges` to their `starts`, and returns a consumer for them.
+    fn open_source(
+        &self,
+        ranges: &mut Ranges,
+        starts: &BTreeMap<TopicPartition, i64>,
+    ) -> Result<RecordSource, Failure> {
         let selection = &self.args.selection;
         let admin_client = &self.session.admin.client;
         // A fetch that waits for records must not delay the other requests on its connection.
         let client = &Client::new(admin_client.io().clone(), admin_client.config().clone());
-        let mut config = consumer_config::from_properties(&selection.client_properties(self.session))?;
-        // A reset would silently skip the records that retention has deleted during the copy.
-        config.forbids_reset = true;
-        // The end is the high watermark, because committed records can follow an open transaction.
-        let logs = list_ranges(client, partitions, IsolationLevel::ReadUncommitted).await?;
-        let mut ranges = selection.apply_until(client, &logs, terminal).await?;
-        let starts = if let Some(count) = selection.tail {
-            let consequence = "The last records are counted from there.";
-            let stable = report_open_transactions(client, &ranges, config.isolation, consequence, terminal).await?;
-            for (range, stable) in ranges.values_mut().zip(stable.values()) {
-                range.end = range.end.min(*stable);
-            }
-            let tail = Tail {
-                client,
-                config: &config,
-                count,
-            };
-            tail.find_starts(&ranges, &mut self.filter, terminal).await?
-        } else {
-            self.find_starts(client, &logs, terminal).await?
-        };
-        for (partition, range) in &mut ranges {
+        let mut config = self.consumer_config()?;
+        for (partition, range) in &mut *ranges {
             range.start = starts.get(partition).copied().unwrap_or(range.start);
             self.sender.advance(partition.partition.0, range.start);
         }
-        if !self.args.follow {
-            let stable =
-                report_open_transactions(client, &ranges, config.isolation, "The copy waits for it.", terminal).await?;
-            self.awaits_transaction = find_open_transaction(&stable, &ranges).is_some();
-            let ends = ranges.iter().map(|(partition, range)| (partition.clone(), range.end));
-            config.end_offsets = Some(Arc::new(ends.collect()));
-        }
+        config.end_offsets = (!self.args.follow).then(|| end_offsets(ranges));
         let mut source = RecordSource::for_partitions(client, config);
         source.require_topic(&selection.topic);
-        for (partition, range) in &ranges {
+        for (partition, range) in &*ranges {
             source.assign(partition.clone(), StartOffset::At(range.start));
         }
         if self.args.follow && selection.partition.is_none() {
@@ -231,29 +229,33 @@ impl<'a> Copier<'a> {
                 creates_topic: false,
             });
         }
-        Ok((source, ranges))
+        Ok(source)
     }
 
     /// Returns the first offsets of the selection. The other partitions start with their oldest record.
     async fn find_starts(
-        &self,
-        client: &Client,
+        &mut self,
         ranges: &Ranges,
-        terminal: &Terminal<'_>,
+        stored: &StoredPosition,
+        terminal: &mut Terminal<'_>,
     ) -> Result<BTreeMap<TopicPartition, i64>, Failure> {
         let selection = &self.args.selection;
-        if let Some(since) = selection.since_ms(terminal)? {
+        let client = &self.session.admin.client;
+        if let Some(count) = selection.tail {
+            let config = &self.consumer_config()?;
+            return Tail { client, config, count }
+                .find_starts(ranges, &mut self.filter, terminal)
+                .await;
+        }
+        if let Some(since) = self.times.since_ms {
             return find_offsets_at(client, ranges, since).await;
         }
-        let Some(group) = &selection.group else {
-            let offset = selection.checked_offset(ranges)?;
-            return Ok(ranges.keys().cloned().zip(offset).collect());
-        };
-        let mut starts = BTreeMap::new();
-        for (partition, committed) in self.session.admin.committed_offsets(group).await? {
-            let offset = committed.offset;
-            if let Some(range) = ranges.get(&partition)
-                && !(range.start..=range.end).contains(&offset)
+        if let Some(offset) = selection.checked_offset(ranges)? {
+            return Ok(ranges.keys().cloned().zip([offset]).collect());
+        }
+        for (partition, offset) in &stored.offsets {
+            if let Some(range) = ranges.get(partition)
+                && !(range.start..=range.end).contains(offset)
             {
                 bail!(
                     "The group is at offset {offset} of {partition}, which has the offsets {} to {}. Records were \
@@ -262,9 +264,8 @@ impl<'a> Copier<'a> {
                     range.end
                 );
             }
-            starts.insert(partition, offset);
         }
-        Ok(starts)
+        Ok(stored.offsets.clone())
     }
 
     async fn copy_records(
@@ -273,15 +274,12 @@ impl<'a> Copier<'a> {
         ranges: &Ranges,
         terminal: &mut Terminal<'_>,
     ) -> Outcome {
-        let total = ranges
-            .values()
-            .map(|range| (range.end - range.start).max(0).unsigned_abs());
-        let mut bar = (!self.args.follow).then(|| ProgressBar::new("offsets", total.sum(), terminal));
+        let mut bar = (!self.args.follow).then(|| ProgressBar::new("offsets", count_offsets(ranges), terminal));
         let count_max = self.args.selection.max_messages.unwrap_or(u64::MAX);
         while self.selected_count < count_max {
             let records = if self.args.follow {
                 source.poll(COMMIT_INTERVAL).await?
-            } else if let Some(records) = self.read_next(source, ranges).await? {
+            } else if let Some(records) = source.next().await? {
                 records
             } else {
                 // The last offsets can be transaction markers.
@@ -315,31 +313,6 @@ impl<'a> Copier<'a> {
             }
         }
         self.sender.flush().await
-    }
-
-    /// Returns the next records, and names an open transaction if that is why none arrive.
-    async fn read_next(
-        &self,
-        source: &mut RecordSource,
-        ranges: &Ranges,
-    ) -> Result<Option<Vec<ConsumedRecord>>, Failure> {
-        let result = source.next().await;
-        if self.awaits_transaction
-            && matches!(result, Err(Failure::Message(_)))
-            && let Ok(stable) = Box::pin(list_ends(
-                &self.session.admin.client,
-                ranges,
-                IsolationLevel::ReadCommitted,
-            ))
-            .await
-            && let Some((partition, offset)) = find_open_transaction(&stable, ranges)
-        {
-            bail!(
-                "The copy stopped at offset {offset} of {partition}, because the transaction there is still open. \
-                 Repeat it after that transaction has ended; klamm transactions find-hanging shows whether it hangs."
-            );
-        }
-        result
     }
 
     /// Checks the records of one poll before any of them is sent, until `remaining` records match the filter.
@@ -392,12 +365,17 @@ impl<'a> Copier<'a> {
                 record.partition
             )
         };
-        if let Some((order, key)) = self.key_order.as_mut().zip(copy.key.as_deref()) {
-            order.check(key, record.partition.partition.0).map_err(reject)?;
+        let checks_order = self.args.replay.repartition && !self.args.ignore_key_order;
+        if let Some(key) = copy.key.as_deref().filter(|_| checks_order)
+            && !self
+                .source_placement
+                .observe(key, record.partition.partition.0, self.source_partition_count)
+        {
+            return Err(reject(UNKNOWN_ORDER.to_owned()));
         }
         self.schemas.map(&mut copy).await.map_err(reject)?;
-        let inspected = self.destination.inspect(&copy, terminal).await;
-        inspected.map_err(|failure| self.target.explain(failure))?;
+        let inspected = self.destination.inspect(&copy, None, terminal).await;
+        inspected.map_err(|failure| self.destination.session.explain(failure))?;
         self.destination.prepare(&mut copy, None).map_err(reject)?;
         Ok(copy)
     }
@@ -422,62 +400,16 @@ impl<'a> Copier<'a> {
     }
 }
 
-impl Committer<'_> {
-    /// Runs `work`, and commits periodically even while it is blocked. A failed commit cancels `work`.
-    async fn commit_during(&mut self, work: impl Future<Output = Outcome>) -> Outcome {
-        tokio::select! {
-            biased;
-            outcome = self.commit_periodically() => outcome,
-            outcome = work => outcome,
-        }
-    }
-
-    async fn commit_periodically(&mut self) -> Outcome {
-        loop {
-            time::sleep(COMMIT_INTERVAL).await;
-            self.commit().await?;
-        }
-    }
-
-    /// Canceling this is safe, because the next call commits the same or later positions.
-    async fn commit(&mut self) -> Outcome {
-        let selection = &self.args.selection;
-        let positions = self.sender.acknowledged_positions();
-        let is_needed = !self.args.dry_run && positions != self.committed;
-        let Some(group) = selection.group.as_ref().filter(|_| is_needed) else {
-            return Ok(());
-        };
-        let offsets = positions.iter();
-        let offsets = offsets.map(|(index, offset)| (TopicPartition::new(&selection.topic, *index), *offset));
-        let committed = self.session.admin.alter_offsets(group, &offsets.collect()).await;
-        committed.map_err(|error| match error.code() {
-            Some(ErrorCode::UNKNOWN_MEMBER_ID) => {
-                failure!(
-                    "Group {} has members. Stop them, or use another group.",
-                    printable(group)
-                )
-            }
-            Some(ErrorCode::GROUP_AUTHORIZATION_FAILED) => error.into(),
-            _ => failure!("Cannot commit the offsets: {}", java::error_message(&error)),
-        })?;
-        self.committed = positions;
-        Ok(())
-    }
+/// Includes the topic's ID, because clusters from one container image can have the same ID.
+async fn identify_topic(topic: &str, session: &Session) -> Result<String, Failure> {
+    let metadata = session.admin.client.metadata(Some(&[topic.to_owned()])).await?;
+    let id = metadata.topics.first().map(|topic| topic.topic_id).unwrap_or_default();
+    Ok(format!("{} {topic} {id}", metadata.cluster_id.unwrap_or_default()))
 }
 
-/// Compares the topic IDs too, because clusters from one container image can have the same ID.
-async fn is_same_topic(topic: &str, first: &Session, second: &Session) -> Result<bool, Failure> {
-    let mut ids = Vec::new();
-    for session in [first, second] {
-        let metadata = session.admin.client.metadata(Some(&[topic.to_owned()])).await?;
-        ids.push((metadata.cluster_id, metadata.topics.first().map(|topic| topic.topic_id)));
-    }
-    Ok(ids.first() == ids.last())
-}
-
-/// A kill repeats the records of about this time.
-const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
-const LAST_COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
+const UNKNOWN_ORDER: &str = "its key may also be in another partition, because the source was expanded or is not \
+                             partitioned by key, so a newer value could arrive before an older one; if that is acceptable, \
+                             add --ignore-key-order";
 pub(crate) const EXAMPLES: &str = "Examples:
   klamm copy orders-dlq orders --repartition --group replay
   klamm copy orders orders --since 2d --to-profile staging --new-timestamps

@@ -1,7 +1,8 @@
 //! Sends the records of `klamm copy`, and tracks the acknowledged prefix of each source partition.
 //!
 //! The producer keeps sending its buffer after a failed delivery. Therefore the buffer is small, and a record that might
-//! exceed the destination's size limit is sent alone.
+//! exceed the destination's size limit is sent alone. Each broker has one request in flight: a second one could wait in the
+//! socket of a throttled connection, survive a kill, and be stored after the newer records of the next run.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -50,15 +51,19 @@ struct Progress {
 }
 
 impl CopySender {
-    pub(super) fn new(target: &Session, terminal: &mut Terminal<'_>) -> Result<Self, Failure> {
+    pub(super) fn new(
+        target: &Session,
+        batch_bytes_max: Option<usize>,
+        terminal: &mut Terminal<'_>,
+    ) -> Result<Self, Failure> {
         client_keys::warn_about_tuning(&target.properties, terminal)?;
         let mut config = producer_config::from_properties(&target.properties)?;
         if config.acks == 0 {
             bail!("With acks=0, a lost record would count as copied. Remove that setting.");
         }
-        if !config.is_idempotent {
-            // A retry could otherwise reorder the records of a key.
-            config.in_flight_max = 1;
+        config.in_flight_max = 1;
+        if let Some(limit) = batch_bytes_max.filter(|_| !target.properties.contains("batch.size")) {
+            config.batch_bytes = limit.saturating_sub(BATCH_HEADER_BYTES).min(DEFAULT_BATCH_BYTES);
         }
         if target.properties.get("buffer.memory").is_none() {
             config.buffer_bytes = DEFAULT_BUFFER_BYTES;
@@ -207,4 +212,6 @@ fn payload_bytes(record: &ProducerRecord) -> usize {
 
 /// The limit on the records that are still sent after a failed delivery or a signal.
 const DEFAULT_BUFFER_BYTES: usize = 1 << 20;
+const DEFAULT_BATCH_BYTES: usize = 256 << 10;
+const BATCH_HEADER_BYTES: usize = 61;
 const FAILURES_SHOWN: usize = 10;

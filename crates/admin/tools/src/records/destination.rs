@@ -1,20 +1,23 @@
-//! Fits replayed records to the topic that receives them, so that no key is split over partitions and retention does not
+//! Fits records to the topic that receives them, so that no key is split over partitions and retention does not
 //! delete a record on arrival. The reasons for rejecting a record are lowercase clauses that name an option.
 //!
-//! Without a partitioning option, a keyed record is written only to the partition that its key hashes to. Partition counts
-//! cannot establish this, because the source may have been expanded or written with another partitioner.
+//! Without a partitioning option, a keyed record is written only to the partition that the topic's own producers choose
+//! for its key. Equal partition counts do not establish this, because the source may have been expanded or written by other clients.
 
 use std::time::Duration;
 
 use jiff::Timestamp;
-use klamm_client::{ProducerRecord, partition_for_key, resource_type};
+use klamm_client::{ClientError, ProducerRecord, resource_type};
 use klamm_io::Monotonic;
-use klamm_types::ErrorCode;
+use klamm_record_text::{KeyHash, KeyPlacement, SampledTopic, TopicSample};
+use klamm_types::{ErrorCode, TopicPartition};
 
 use super::find_topic;
-use crate::failure::{Failure, Outcome, failure};
+use crate::failure::{Failure, Outcome, bail, failure};
+use crate::java;
 use crate::record_source::probe_topic;
 use crate::terminal::{Terminal, printable};
+use crate::value_parsers::one_of;
 use crate::verbs::{Session, reject_internal};
 
 #[derive(Debug, clap::Args)]
@@ -25,6 +28,9 @@ pub(super) struct ReplayArgs {
     /// Keep the records' partitions, even if their keys hash to other ones
     #[arg(long, conflicts_with = "repartition")]
     keep_partitions: bool,
+    /// Hash the keys as Java (murmur2), librdkafka (crc32) or sarama (fnv1a) does [default: as the topic's own keys show]
+    #[arg(long, value_name = "HASH", conflicts_with = "keep_partitions", value_parser = one_of(KeyHash::ALL.map(|hash| (hash.name(), hash))))]
+    partitioner: Option<KeyHash>,
     /// Replace the records' timestamps with the current time
     #[arg(long)]
     new_timestamps: bool,
@@ -38,13 +44,25 @@ pub(super) struct ReplayArgs {
 
 pub(super) struct Destination<'a> {
     args: &'a ReplayArgs,
-    session: &'a Session,
+    pub(super) session: &'a Session,
     topic: &'a str,
     /// The number of partitions, which is 0 while the topic does not exist.
     pub(super) partition_count: usize,
     /// The timestamp before which retention deletes a record, or `None` until a record needs it.
     timestamp_min: Option<i64>,
+    /// The topic's partitioner, or `None` until a key needs it.
+    placement: Option<KeyPlacement>,
+    /// `None` until they are needed, and `Some(None)` if the user may not read them.
+    configs: Option<Option<TopicConfigs>>,
     counted_at: Monotonic,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct TopicConfigs {
+    /// `None` if the topic deletes no record because of its producer's timestamp.
+    retention_ms: Option<i64>,
+    pub(super) is_compacted: bool,
+    pub(super) batch_bytes_max: Option<usize>,
 }
 
 impl<'a> Destination<'a> {
@@ -54,7 +72,14 @@ impl<'a> Destination<'a> {
         if !args.internal {
             Box::pin(reject_internal(client, &[topic], "write to")).await?;
         }
+        let parse = |name: &str| {
+            let hash = KeyHash::from_name(name);
+            hash.ok_or_else(|| failure!("The partitioner {name:?} is unknown. Use murmur2, crc32 or fnv1a."))
+        };
+        let configured = session.properties.get("partitioner").map(parse).transpose()?;
         Ok(Self {
+            placement: args.partitioner.or(configured).map(KeyPlacement::from),
+            configs: None,
             counted_at: client.io().clock.monotonic(),
             args,
             session,
@@ -88,7 +113,12 @@ impl<'a> Destination<'a> {
 
     /// Looks up what [`Self::prepare`] needs for `record`. The broker creates a missing topic only now, so that invalid input
     /// creates none.
-    pub(super) async fn inspect(&mut self, record: &ProducerRecord, terminal: &mut Terminal<'_>) -> Outcome {
+    pub(super) async fn inspect(
+        &mut self,
+        record: &ProducerRecord,
+        selected_partition: Option<i32>,
+        terminal: &mut Terminal<'_>,
+    ) -> Outcome {
         let topic = self.topic;
         if self.partition_count == 0 {
             let Some(count) = Box::pin(find_topic(&self.session.admin.client, topic, true)).await? else {
@@ -97,8 +127,19 @@ impl<'a> Destination<'a> {
             self.partition_count = count;
             terminal.error_line(format!("Created topic {topic}."))?;
         }
+        let keeps_partition = selected_partition
+            .or(record.partition.filter(|_| self.args.keep_partitions))
+            .is_some();
+        if self.placement.is_none() && record.key.is_some() && !keeps_partition {
+            self.placement = Some(Box::pin(self.learn_placement()).await?);
+        }
         if self.timestamp_min.is_none() && record.timestamp.is_some() {
-            let retention_ms = Box::pin(self.find_retention_ms(terminal)).await?;
+            let Some(TopicConfigs { retention_ms, .. }) = Box::pin(self.configs()).await? else {
+                bail!(
+                    "Checking that the retention of {topic} keeps old records requires DescribeConfigs on it. Without that \
+                     permission, add --keep-timestamps or --new-timestamps."
+                );
+            };
             let now_ms = terminal.io.clock.wall().0;
             self.timestamp_min = Some(retention_ms.map_or(i64::MIN, |ms| now_ms.saturating_sub(ms)));
         }
@@ -106,12 +147,17 @@ impl<'a> Destination<'a> {
     }
 
     /// Sets the partition and the timestamp of an inspected record. `selected_partition` is the argument of `--partition`.
-    pub(super) fn prepare(&self, record: &mut ProducerRecord, selected_partition: Option<i32>) -> Result<(), String> {
+    pub(super) fn prepare(
+        &mut self,
+        record: &mut ProducerRecord,
+        selected_partition: Option<i32>,
+    ) -> Result<(), String> {
         let topic = self.topic;
-        record.partition = match (selected_partition, record.partition) {
-            (None, Some(partition)) => Some(self.select_partition(partition, record.key.as_deref())?),
-            _ => selected_partition,
-        };
+        if selected_partition.is_some() {
+            record.partition = selected_partition;
+        } else {
+            record.partition = self.select_partition(record.partition, record.key.as_deref())?;
+        }
         record.timestamp = record.timestamp.filter(|_| !self.args.new_timestamps);
         match record.timestamp {
             Some(ms) if (0..self.timestamp_min.unwrap_or(0)).contains(&ms) => Err(format!(
@@ -123,48 +169,111 @@ impl<'a> Destination<'a> {
         }
     }
 
-    /// Returns the destination's partition for a record that comes from `partition`.
-    fn select_partition(&self, partition: i32, key: Option<&[u8]>) -> Result<i32, String> {
+    /// Returns the partition for a record that comes from the partition `origin`, or `None` if any partition is right.
+    fn select_partition(&mut self, origin: Option<i32>, key: Option<&[u8]>) -> Result<Option<i32>, String> {
         let topic = self.topic;
         let count = self.partition_count;
-        match key
-            .filter(|_| !self.args.keep_partitions)
-            .map(|key| partition_for_key(key, count))
-        {
-            Some(hashed) if self.args.repartition || hashed == partition => Ok(hashed),
-            Some(hashed) => Err(format!(
-                "it comes from partition {partition}, but its key belongs to partition {hashed} of {topic}; \
+        let kept = origin.filter(|_| !self.args.repartition);
+        let key = key.filter(|_| !self.args.keep_partitions || origin.is_none());
+        let placed = key
+            .zip(self.placement.as_mut())
+            .map(|(key, placement)| placement.place(key, kept, count));
+        let explain = |reason| format!("the partition of its key in {topic} is unknown: {reason}; {PLACEMENT_REMEDY}");
+        match (placed.transpose().map_err(explain)?, kept) {
+            (Some(placed), Some(origin)) if placed != origin => Err(format!(
+                "it comes from partition {origin}, but its key belongs to partition {placed} of {topic}; \
                  use --repartition to partition by key, or --keep-partitions"
             )),
-            // Records without a key stay in order with the others of their partition.
-            None if self.args.repartition => Ok(partition.rem_euclid(count.max(1) as i32)),
-            None if (0..count as i32).contains(&partition) => Ok(partition),
-            None => Err(format!(
-                "topic {topic} has no partition {partition}; add partitions, or use --repartition"
+            (Some(placed), _) => Ok(Some(placed)),
+            (None, Some(origin)) if !(0..count as i32).contains(&origin) => Err(format!(
+                "topic {topic} has no partition {origin}; add partitions, or use --repartition"
             )),
+            // Records without a key stay in order with the others of their partition.
+            (None, _) => Ok(origin.map(|origin| origin.rem_euclid(count.max(1) as i32))),
         }
     }
 
-    /// Returns `None` if the topic deletes no record because of its producer's timestamp.
-    async fn find_retention_ms(&self, terminal: &mut Terminal<'_>) -> Result<Option<i64>, Failure> {
-        let admin = &self.session.admin;
-        let entries = match admin.describe_configs(resource_type::TOPIC, self.topic, false).await {
+    async fn learn_placement(&self) -> Result<KeyPlacement, Failure> {
+        if self.partition_count == 1 {
+            return Ok(KeyPlacement::default());
+        }
+        let sample = read_sample(self.session, self.topic).await.map_err(|error| {
+            let reason = printable(&java::error_message(&error));
+            failure!(
+                "Cannot read {} to find its partitioner ({}); {PLACEMENT_REMEDY}.",
+                self.topic,
+                reason.trim_end_matches('.')
+            )
+        })?;
+        Ok(sample.placement)
+    }
+
+    /// Returns one partition, or else all.
+    pub(super) fn list_partitions(&self, only: Option<i32>) -> Vec<TopicPartition> {
+        let all = (0..).take(self.partition_count);
+        let selected = all.filter(|index| only.is_none_or(|only| only == *index));
+        selected.map(|index| TopicPartition::new(self.topic, index)).collect()
+    }
+
+    /// Returns `None` without DescribeConfigs on the topic.
+    pub(super) async fn configs(&mut self) -> Result<Option<TopicConfigs>, Failure> {
+        if let Some(known) = self.configs {
+            return Ok(known);
+        }
+        let entries = match self
+            .session
+            .admin
+            .describe_configs(resource_type::TOPIC, self.topic, false)
+            .await
+        {
             Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
-                terminal.error_line(format!(
-                    "WARN Reading the retention of {} requires DescribeConfigs on it. Assuming Kafka's default of 7 days.",
-                    printable(self.topic)
-                ))?;
-                return Ok(Some(DEFAULT_RETENTION_MS));
+                return Ok(*self.configs.insert(None));
             }
             entries => entries?,
         };
         let value = |key: &str| entries.iter().find(|entry| entry.name == key)?.value.as_deref();
-        let expires = value("cleanup.policy").is_none_or(|policy| policy.contains("delete"))
-            && value("message.timestamp.type") != Some("LogAppendTime");
+        let has_policy = |name: &str| value("cleanup.policy").is_none_or(|policy| policy.contains(name));
+        let expires = has_policy("delete") && value("message.timestamp.type") != Some("LogAppendTime");
         let retention_ms = value("retention.ms").and_then(|text| text.parse::<i64>().ok());
-        Ok(retention_ms.filter(|ms| expires && *ms >= 0))
+        Ok(*self.configs.insert(Some(TopicConfigs {
+            retention_ms: retention_ms.filter(|ms| expires && *ms >= 0),
+            is_compacted: has_policy("compact"),
+            batch_bytes_max: value("max.message.bytes").and_then(|text| text.parse().ok()),
+        })))
     }
 }
 
+/// Reads the newest records of a topic, and retries until the call timeout. A topic that does not exist has none.
+pub(super) async fn read_sample(session: &Session, name: &str) -> Result<TopicSample, ClientError> {
+    let brokers = &session.admin.client;
+    let clock = &brokers.io().clock;
+    let deadline = clock.monotonic().plus(brokers.config().call_timeout);
+    let mut backoff = brokers.backoff();
+    loop {
+        let Some(topic) = brokers.metadata(Some(&[name.to_owned()])).await?.topics.pop() else {
+            return Ok(TopicSample::default());
+        };
+        let mut leaders = vec![None; topic.partitions.len()];
+        for partition in topic.partitions.iter().filter(|partition| partition.leader_id >= 0) {
+            if let Some(leader) = leaders.get_mut(partition.partition_index as usize) {
+                *leader = Some(partition.leader_id);
+            }
+        }
+        let id = topic.topic_id;
+        match (SampledTopic {
+            brokers,
+            name,
+            id,
+            leaders,
+        })
+        .read()
+        .await
+        {
+            Err(error) if error.is_retriable() && clock.monotonic() < deadline => backoff.wait().await,
+            result => return result,
+        }
+    }
+}
+
+const PLACEMENT_REMEDY: &str = "pass --partitioner murmur2 for Java's, crc32 for librdkafka's, or fnv1a for sarama's";
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
-const DEFAULT_RETENTION_MS: i64 = 7 * 24 * 60 * 60 * 1000;

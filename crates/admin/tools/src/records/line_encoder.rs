@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use klamm_client::ProducerRecord;
 use klamm_config::Properties;
-use klamm_record_text::{Field, Format, JsonField, JsonRecord, RecordView, TopicFormats};
+use klamm_record_text::{Field, Format, JsonField, JsonRecord, RecordView, TopicFormats, TopicSchema};
 use klamm_records::RecordHeader;
 use klamm_registry_client::{PayloadEncoder, RecordPart, RegistryClient};
 use klamm_schema::{SchemaId, SchemaType};
 
 use super::decoder::Decoder;
-use super::subjects::{Subjects, find_envelope, find_subjects, payload_mut};
+use super::subjects::{Subjects, find_envelope, find_subjects, follow_keys, payload_mut};
 use super::{FormatArgs, parse_separator};
 use crate::failure::{Failure, bail};
 use crate::schema_registry::{SchemaChoice, detect_file_type};
@@ -22,7 +22,7 @@ use crate::verbs::Session;
 pub(super) struct EncodingArgs {
     /// The key of all records
     #[arg(long, group = "key_source", allow_negative_numbers = true)]
-    key: Option<String>,
+    pub(super) key: Option<String>,
     /// Split each line into a key and a value at this separator
     #[arg(long, value_name = "SEPARATOR", group = "key_source", value_parser = parse_separator)]
     key_separator: Option<String>,
@@ -41,8 +41,22 @@ pub(super) struct EncodingArgs {
     /// The full name of the values' Protobuf message, by default the first one
     #[arg(long, value_name = "NAME", requires = "schema")]
     message: Option<String>,
+    /// Read Avro's JSON encoding, in which a union names its branch and each character of a string is one byte
+    #[arg(long, conflicts_with = "json")]
+    avro_json: bool,
     #[command(flatten)]
     formats: FormatArgs,
+}
+
+impl EncodingArgs {
+    /// Returns whether an option determines the bytes of the keys.
+    pub(super) fn selects_key_encoding(&self) -> bool {
+        self.key_schema.is_some() || self.formats.formats().key != Format::Auto
+    }
+
+    pub(super) fn headers(&self) -> &[(Bytes, Option<Bytes>)] {
+        &self.header
+    }
 }
 
 pub(super) struct LineEncoder<'a> {
@@ -73,6 +87,7 @@ impl<'a> LineEncoder<'a> {
         args: &'a EncodingArgs,
         topic: &'a str,
         session: &'a Session,
+        has_values: bool,
         terminal: &mut Terminal<'_>,
     ) -> Result<Self, Failure> {
         let mut decoder = Decoder::new(session);
@@ -103,8 +118,17 @@ impl<'a> LineEncoder<'a> {
         }
         let mut parts = args.formats.automatic_parts();
         let has_keys = args.key.is_some() || args.key_separator.is_some() || args.json;
-        parts.retain(|part| !selected.contains_key(part) && (has_keys || *part == RecordPart::Value));
-        let subjects = find_subjects(session, topic, &parts, terminal).await?;
+        parts.retain(|part| {
+            !selected.contains_key(part) && if *part == RecordPart::Key { has_keys } else { has_values }
+        });
+        let mut subjects = find_subjects(session, topic, &parts).await?;
+        if let Some(schema) = subjects.remove(&RecordPart::Key) {
+            let schema = match decoder.registry().await {
+                Ok((registry, _)) => follow_keys(session, registry, topic, schema).await?,
+                Err(_) => schema,
+            };
+            subjects.insert(RecordPart::Key, schema);
+        }
         Ok(Self {
             args,
             topic,
@@ -163,8 +187,8 @@ impl<'a> LineEncoder<'a> {
             };
             self.topic.clone_into(&mut record.topic);
             record.headers.extend_from_slice(&self.args.header);
-            for (part, encoder) in &self.subjects {
-                encode_for_subject(&mut record, *part, encoder)?;
+            for (part, schema) in &self.subjects {
+                encode_for_subject(&mut record, *part, schema, self.args.avro_json)?;
             }
             if self.unregistered.is_empty() {
                 return Ok(EncodedLine {
@@ -200,7 +224,7 @@ impl<'a> LineEncoder<'a> {
         };
         let encode = |part, text: &[u8]| {
             let encoded = match self.selected.get(&part) {
-                Some(encoder) => encode_with(encoder, to_utf8(text)?, self.message_name(part)),
+                Some(encoder) => encode_with(encoder, to_utf8(text)?, self.message_name(part), self.args.avro_json),
                 None if self.is_plain(part) => Ok(text.to_vec()),
                 None => self.args.formats.formats().of(part).encode(to_utf8(text)?),
             };
@@ -246,7 +270,7 @@ impl<'a> LineEncoder<'a> {
                     record.headers.retain(|(name, _)| name != part.header_name());
                     let message = self.message_name(part).or(field.message.as_deref());
                     let encoder = Box::pin(self.find_encoder(part, field)).await?;
-                    Some(encode_with(encoder, json, message).map_err(invalid)?)
+                    Some(encode_with(encoder, json, message, false).map_err(invalid)?)
                 }
                 _ => field.encode(self.args.formats.formats().of(part)).map_err(invalid)?,
             };
@@ -335,19 +359,24 @@ async fn load_schema(
     loaded.ok_or_else(|| format!("the registry has no {part} schema for topic {topic}; specify a file to register"))
 }
 
-/// Encodes a key or value that has no schema ID with the topic's latest schema.
-fn encode_for_subject(record: &mut ProducerRecord, part: RecordPart, encoder: &PayloadEncoder) -> Result<(), String> {
+/// Encodes a key or value that has no schema ID with the topic's schema.
+fn encode_for_subject(
+    record: &mut ProducerRecord,
+    part: RecordPart,
+    schema: &TopicSchema,
+    is_avro_json: bool,
+) -> Result<(), String> {
     let has_id = find_envelope(record, part).is_some();
     let Some(payload) = payload_mut(record, part).as_mut().filter(|_| !has_id) else {
         return Ok(());
     };
-    encoder.check_unencrypted().map_err(|error| error.to_string())?;
-    // Many topics with a JSON Schema hold plain JSON, whose consumers cannot read a schema ID.
-    let encoded = if encoder.schema_type() == SchemaType::Json {
-        Err(format!("use {} latest to add its ID", schema_option(part)))
-    } else {
-        let encoded = to_utf8(payload).and_then(|json| encode_with(encoder, json, None));
-        encoded.map_err(|reason| format!("correct the {part}, which is invalid: {reason}"))
+    let encoded = match &schema.0 {
+        Ok(encoder) => {
+            encoder.check_unencrypted().map_err(|error| error.to_string())?;
+            let encoded = to_utf8(payload).and_then(|json| encode_with(encoder, json, None, is_avro_json));
+            encoded.map_err(|reason| format!("correct the {part}, which is invalid: {reason}"))
+        }
+        Err(reason) => Err(format!("{reason}; use {0} latest or {0} ID", schema_option(part))),
     };
     let explain = |remedy| {
         format!("the topic has a {part} schema; {remedy}, or use --{part}-format text to send the bytes unchanged")
@@ -374,12 +403,25 @@ fn schema_option(part: RecordPart) -> &'static str {
     }
 }
 
-fn encode_with(encoder: &PayloadEncoder, json: &str, message: Option<&str>) -> Result<Vec<u8>, String> {
-    encoder.encode(json, message).map_err(|error| {
+fn encode_with(
+    encoder: &PayloadEncoder,
+    json: &str,
+    message: Option<&str>,
+    is_avro_json: bool,
+) -> Result<Vec<u8>, String> {
+    let is_avro = encoder.schema_type() == SchemaType::Avro;
+    let encoded = if is_avro && is_avro_json {
+        encoder.encode_avro_json(json)
+    } else {
+        encoder.encode(json, message)
+    };
+    encoded.map_err(|error| {
         let title = encoder.schema_type().title();
+        let is_other_form = is_avro && encoder.encode_avro_json(json).is_ok();
+        let hint = if is_other_form { OTHER_FORM } else { "" };
         match encoder.id() {
-            SchemaId::Number(0) => format!("{error} ({title})"),
-            id => format!("{error} ({title}, {id})"),
+            SchemaId::Number(0) => format!("{error} ({title}){hint}"),
+            id => format!("{error} ({title}, {id}){hint}"),
         }
     })
 }
@@ -393,4 +435,6 @@ fn parse_header(text: &str) -> Result<(Bytes, Option<Bytes>), &'static str> {
     Ok((name.to_owned().into(), Some(value.to_owned().into())))
 }
 
+/// The hint for a line that casts doubt on the earlier ones, whose bytes were read as Base64.
+pub(super) const OTHER_FORM: &str = "; if the input is in Avro's JSON encoding, add --avro-json";
 const NAMED_SCHEMAS_MAX: usize = 100;

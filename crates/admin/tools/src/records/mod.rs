@@ -2,19 +2,24 @@
 
 pub(crate) mod consume;
 pub(crate) mod copy;
+mod copy_committer;
 mod copy_sender;
 mod decoder;
 mod destination;
-mod key_order;
 mod line_encoder;
+mod pipe;
 mod printer;
 pub(crate) mod produce;
+mod scan;
 mod schema_mapper;
 mod segment_file;
 mod selection;
+mod stored_position;
 mod subjects;
+mod superseded;
 mod tail;
 mod template;
+mod tombstone;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use klamm_client::{Client, ClientError};

@@ -9,6 +9,7 @@ use klamm_records::RecordHeader;
 use klamm_registry_client::RecordPart;
 
 use super::decoder::Decoder;
+use super::pipe;
 use super::template::{Piece, Template};
 use crate::failure::{Failure, Outcome, bail, failure};
 use crate::terminal::{Terminal, printable};
@@ -63,6 +64,9 @@ impl<'a> Printer<'a> {
 
     /// Appends the record's line to `out` if the record matches the filter.
     pub(super) async fn format(&mut self, record: &ConsumedRecord, out: &mut Vec<u8>) -> Result<Formatted, Failure> {
+        if !self.filter.accepts_time(record.timestamp) {
+            return Ok(Formatted::default());
+        }
         let headers = record.headers.iter().map(|(key, value)| RecordHeader {
             key,
             value: value.as_deref(),
@@ -79,7 +83,7 @@ impl<'a> Printer<'a> {
         let mut formatted = Formatted::default();
         // The first pass decodes only the parts that the filter reads.
         for is_for_filter in [true, false] {
-            if is_for_filter && self.filter.matches_everything() {
+            if is_for_filter && !self.filter.reads_content() {
                 continue;
             }
             for part in [RecordPart::Key, RecordPart::Value] {
@@ -110,8 +114,8 @@ impl<'a> Printer<'a> {
 
     /// Applies the filter, and fails if a part that it reads cannot be decoded.
     pub(super) async fn matches(&mut self, record: &ConsumedRecord) -> Result<bool, Failure> {
-        if self.filter.matches_everything() {
-            return Ok(true);
+        if !self.filter.reads_content() {
+            return Ok(self.filter.accepts_time(record.timestamp));
         }
         let formatted = self.format(record, &mut Vec::new()).await?;
         formatted
@@ -206,7 +210,8 @@ pub(super) fn print(lines: &[u8], terminal: &mut Terminal<'_>) -> Outcome {
     written.map_err(explain_write_error)
 }
 
-/// Like [`print()`], but writes on another thread, so that a slow reader does not block a group's heartbeats.
+/// Like [`print()`], but writes on another thread, so that a slow reader does not block a group's heartbeats. For a pipe, it
+/// returns once the reader has taken the lines.
 pub(super) async fn print_in_background(lines: &[u8], terminal: &mut Terminal<'_>) -> Outcome {
     // The output is the process's standard output only if the tool owns the process.
     if lines.is_empty() || !terminal.handles_signals {
@@ -220,7 +225,11 @@ pub(super) async fn print_in_background(lines: &[u8], terminal: &mut Terminal<'_
             let count = rustix::io::retry_on_intr(|| rustix::io::write(stdout(), rest))?;
             rest = &rest[count..];
         }
-        Ok(())
+        if pipe::is_output_a_pipe() {
+            pipe::wait_until_read()
+        } else {
+            Ok(())
+        }
     };
     terminal.io.disk_threads.run(write).await.map_err(explain_write_error)
 }

@@ -2,14 +2,17 @@
 
 use std::path::{Path, PathBuf};
 
-use klamm_client::Producer;
+use klamm_client::{Producer, ProducerRecord};
 
 use super::destination::{Destination, ReplayArgs};
-use super::line_encoder::{EncodedLine, EncodingArgs, LineEncoder};
-use super::segment_file::{SegmentFile, Undecided};
+use super::line_encoder::{EncodedLine, EncodingArgs, LineEncoder, OTHER_FORM};
+use super::segment_file::{Choice, SegmentFile};
+use super::superseded::LastRecords;
+use super::tombstone::find_tombstones;
 use super::{announce_flush, describe_rejection};
+use crate::balance::counted;
 use crate::failure::{Failure, Outcome, bail, failure};
-use crate::line_reader::LineSplitter;
+use crate::line_reader::{LineSplitter, line_bytes_max};
 use crate::record_sink::{FailureReporter, RecordSink};
 use crate::terminal::{Terminal, printable};
 use crate::verbs::Session;
@@ -25,7 +28,7 @@ pub(crate) struct ProduceArgs {
     /// Send this whole file as one record; - is standard input
     #[arg(long, value_name = "FILE", conflicts_with_all = ["json", "key_separator", "from_segment"])]
     file: Option<PathBuf>,
-    /// Send one record without a value, which deletes --key from a compacted topic
+    /// Find --key in the topic, and send a record without a value, which deletes it from a compacted topic
     #[arg(long, requires = "key", conflicts_with_all = ["json", "key_separator", "file", "schema", "from_segment"])]
     tombstone: bool,
     /// Send all records to this partition
@@ -38,7 +41,10 @@ pub(crate) struct ProduceArgs {
     from_segment: Option<PathBuf>,
     /// With --from-segment, what to do with a transaction that has no commit or abort marker in the file
     #[arg(long, value_name = "CHOICE", requires = "from_segment")]
-    undecided: Option<Undecided>,
+    undecided: Option<Choice>,
+    /// With --from-segment, what to do with a key that may have a newer value in a compacted topic
+    #[arg(long, value_name = "CHOICE", requires = "from_segment")]
+    undated: Option<Choice>,
 }
 
 /// Sends encoded lines to their topic.
@@ -46,7 +52,6 @@ struct LineSender<'a> {
     args: &'a ProduceArgs,
     destination: Destination<'a>,
     sink: RecordSink,
-    has_copies: bool,
 }
 
 pub(crate) async fn run(args: &ProduceArgs, session: &Session, terminal: &mut Terminal<'_>) -> Outcome {
@@ -59,16 +64,27 @@ pub(crate) async fn run(args: &ProduceArgs, session: &Session, terminal: &mut Te
         let sink = RecordSink::new(Producer::new(client.clone(), config), report_failures("offset"));
         return Box::pin(send_segment(path, args, &mut destination, sink, terminal)).await;
     }
-    let mut encoder = Box::pin(LineEncoder::new(&args.encoding, &args.topic, session, terminal)).await?;
+    let mut encoder = None;
+    if !args.tombstone || args.encoding.selects_key_encoding() {
+        encoder = Some(
+            Box::pin(LineEncoder::new(
+                &args.encoding,
+                &args.topic,
+                session,
+                !args.tombstone,
+                terminal,
+            ))
+            .await?,
+        );
+    }
     let mut sender = LineSender {
         args,
         destination,
         sink: RecordSink::new(Producer::new(client.clone(), config), report_failures("line")),
-        has_copies: false,
     };
     let mut signals = terminal.listen_for_signals()?;
     let outcome = signals
-        .run_until_signal(Box::pin(sender.send_input(&mut encoder, terminal)))
+        .run_until_signal(Box::pin(sender.send_input(encoder.as_mut(), terminal)))
         .await;
     let sink = &mut sender.sink;
     announce_flush(&outcome, sink.pending_count(), terminal);
@@ -87,11 +103,7 @@ pub(crate) async fn run(args: &ProduceArgs, session: &Session, terminal: &mut Te
         sink.delivered_count,
         printable(&args.topic)
     ))?;
-    let outcome = outcome.and(flushed);
-    if outcome.is_err() && sender.has_copies {
-        terminal.error_line(GROUP_WARNING)?;
-    }
-    outcome
+    outcome.and(flushed)
 }
 
 /// `unit` is what the number of a record counts.
@@ -124,7 +136,8 @@ async fn send_segment(
         return Err(destination.describe_absence());
     }
     let mut file = SegmentFile::open(path, args.undecided, terminal)?;
-    let partition = args.partition.or(file.partition()).filter(|_| !args.replay.repartition);
+    let origin = file.partition().map(|origin| origin.partition.0);
+    let partition = args.partition.or(origin).filter(|_| !args.replay.repartition);
     match partition {
         None if !args.replay.repartition => {
             bail!("The name of the file has no partition. Pass --partition or --repartition.")
@@ -134,21 +147,27 @@ async fn send_segment(
         }
         _ => {}
     }
+    let last_records = Box::pin(compare_with_topic(&mut file, args, destination, partition, terminal)).await?;
+    let mut skipped_count = 0;
     let mut signals = terminal.listen_for_signals()?;
     let send = async {
         while let Some(mut records) = file.next_batch(&args.topic)? {
-            let first = records.first().map_or(0, |(offset, _)| offset.0);
-            for (offset, record) in &mut records {
-                record.partition = partition;
-                destination.inspect(record, terminal).await?;
-                destination.prepare(record, partition).map_err(|reason| {
+            let superseded = records.extract_if(.., |stored| {
+                last_records.as_ref().is_some_and(|last| last.is_superseded(stored))
+            });
+            skipped_count += superseded.count();
+            let first = records.first().map_or(0, |stored| stored.offset);
+            for stored in &mut records {
+                destination.inspect(&stored.record, partition, terminal).await?;
+                destination.prepare(&mut stored.record, partition).map_err(|reason| {
+                    let offset = stored.offset;
                     failure!(
                         "Cannot produce offset {offset}: {reason}. Offset {first} and all later offsets were not sent."
                     )
                 })?;
             }
-            for (offset, record) in records {
-                sink.send(record, offset.0.unsigned_abs(), terminal).await?;
+            for stored in records {
+                sink.send(stored.record, stored.offset.unsigned_abs(), terminal).await?;
             }
         }
         Ok(())
@@ -156,8 +175,16 @@ async fn send_segment(
     let outcome = signals.run_until_signal(send).await;
     announce_flush(&outcome, sink.pending_count(), terminal);
     let flushed = signals.run_until_signal(sink.flush(terminal)).await;
-    let noun = if sink.delivered_count == 1 { "record" } else { "records" };
-    terminal.error_line(format!("Produced {} {noun} to {topic}.", sink.delivered_count))?;
+    terminal.error_line(format!(
+        "Produced {} to {topic}.",
+        counted(sink.delivered_count as usize, "record")
+    ))?;
+    if skipped_count > 0 {
+        terminal.error_line(format!(
+            "Skipped {} with a later record of the same key.",
+            counted(skipped_count, "record")
+        ))?;
+    }
     if file.omitted_count > 0 {
         terminal.error_line(format!(
             "Omitted {} record(s) of transactions that were not committed.",
@@ -167,8 +194,32 @@ async fn send_segment(
     outcome.and(flushed)
 }
 
+/// Returns `None` if the topic is not compacted, so that no record can overwrite another.
+async fn compare_with_topic(
+    file: &mut SegmentFile,
+    args: &ProduceArgs,
+    destination: &mut Destination<'_>,
+    partition: Option<i32>,
+    terminal: &mut Terminal<'_>,
+) -> Result<Option<LastRecords>, Failure> {
+    let Some(configs) = destination.configs().await? else {
+        bail!("No records were sent, because checking whether the topic is compacted requires DescribeConfigs on it.");
+    };
+    if !configs.is_compacted {
+        return Ok(None);
+    }
+    let client = &destination.session.admin.client;
+    let partitions = destination.list_partitions(partition);
+    LastRecords::find(file, client, &partitions, args.undated, terminal)
+        .await
+        .map(Some)
+}
+
 impl LineSender<'_> {
-    async fn send_input(&mut self, encoder: &mut LineEncoder<'_>, terminal: &mut Terminal<'_>) -> Outcome {
+    async fn send_input(&mut self, encoder: Option<&mut LineEncoder<'_>>, terminal: &mut Terminal<'_>) -> Outcome {
+        let Some(encoder) = encoder else {
+            return Box::pin(self.send_tombstones(None, terminal)).await;
+        };
         if self.args.tombstone || self.args.file.is_some() {
             let value = match &self.args.file {
                 Some(path) => Some(self.read_file(path, terminal).await?),
@@ -176,12 +227,16 @@ impl LineSender<'_> {
             };
             let line = encoder.encode_whole(value.as_deref()).await;
             let line = line.map_err(|reason| failure!("Cannot produce the record: {}.", printable(&reason)))?;
+            if self.args.tombstone {
+                return Box::pin(self.send_tombstones(Some(line.record), terminal)).await;
+            }
             return self.send(vec![line], terminal).await;
         }
         if terminal.is_interactive {
             terminal.error_line("Type one record per line, and press Ctrl-D to finish.")?;
         }
         let mut splitter = LineSplitter::default();
+        let bytes_max = line_bytes_max(&terminal.io);
         loop {
             let chunk = self.sink.read_input(terminal).await?;
             let mut lines = Vec::new();
@@ -189,6 +244,9 @@ impl LineSender<'_> {
             for line in splitter.split(&chunk) {
                 match encoder.encode(&line).await {
                     Ok(encoded) => lines.extend(encoded),
+                    Err(reason) if reason.contains(OTHER_FORM) && !lines.is_empty() => {
+                        return Err(invalid_block(encoder.line_number(), &reason, &lines));
+                    }
                     Err(reason) => {
                         outcome = Err(invalid_line(encoder.line_number(), &reason));
                         break;
@@ -201,18 +259,34 @@ impl LineSender<'_> {
                 let registered = encoder.register_schemas().await;
                 return registered.map_err(|reason| failure!("The input is empty, and {}.", printable(&reason)));
             }
-            if splitter.partial_bytes() > LINE_BYTES_MAX {
+            if splitter.partial_bytes() > bytes_max {
                 return Err(invalid_line(
                     encoder.line_number() + 1,
-                    &format!("it is longer than {} MiB", LINE_BYTES_MAX >> 20),
+                    &format!("it is longer than {} MiB", bytes_max >> 20),
                 ));
             }
         }
     }
 
+    /// `encoded` has the key's bytes if an option determines them.
+    async fn send_tombstones(&mut self, encoded: Option<ProducerRecord>, terminal: &mut Terminal<'_>) -> Outcome {
+        if self.destination.partition_count == 0 {
+            return Err(self.destination.describe_absence());
+        }
+        let key = self.args.encoding.key.as_deref().unwrap_or_default();
+        let partitions = self.destination.list_partitions(self.args.partition);
+        let bytes = encoded.and_then(|record| record.key);
+        for mut record in find_tombstones(self.destination.session, &partitions, key, bytes, terminal).await? {
+            record.headers.extend_from_slice(self.args.encoding.headers());
+            self.sink.send(record, 1, terminal).await?;
+        }
+        Ok(())
+    }
+
     async fn read_file(&mut self, path: &Path, terminal: &mut Terminal<'_>) -> Result<Vec<u8>, Failure> {
+        let bytes_max = line_bytes_max(&terminal.io);
         if path != Path::new("-") {
-            return terminal.io.disk.read_small(path, LINE_BYTES_MAX).map_err(|error| {
+            return terminal.io.disk.read_small(path, bytes_max).map_err(|error| {
                 failure!(
                     "Cannot read {}: {error}. Pass a regular file, or - for standard input.",
                     path.display()
@@ -220,7 +294,7 @@ impl LineSender<'_> {
             });
         }
         let mut bytes = Vec::new();
-        while bytes.len() <= LINE_BYTES_MAX {
+        while bytes.len() <= bytes_max {
             let chunk = self.sink.read_input(terminal).await?;
             if chunk.is_empty() {
                 return Ok(bytes);
@@ -229,40 +303,49 @@ impl LineSender<'_> {
         }
         bail!(
             "The input is larger than {} MiB. Split it into several records.",
-            LINE_BYTES_MAX >> 20
+            bytes_max >> 20
         )
     }
 
     /// Checks all lines before it sends one, because the first lines of an unsuitable dump can pass by chance.
     async fn send(&mut self, mut lines: Vec<EncodedLine>, terminal: &mut Terminal<'_>) -> Outcome {
-        let first = lines.first().map_or(0, |line| line.number);
         self.destination.count_partitions(terminal).await?;
-        for line in &mut lines {
-            self.has_copies |= line.is_copy;
-            self.destination.inspect(&line.record, terminal).await?;
-            let count = self.destination.partition_count;
-            if let Some(partition) = self.args.partition.filter(|index| !(0..count as i32).contains(index)) {
-                let topic = &self.args.topic;
-                let reason = format!("topic {topic} has no partition {partition}; correct --partition");
-                return Err(invalid_line(line.number, &reason));
-            }
+        for index in 0..lines.len() {
+            let line = &mut lines[index];
             line.record.partition = line.record.partition.filter(|_| !self.args.replay.repartition);
             // A partition in a line that is no copy is the user's own choice.
-            let is_chosen = |partition: &i32| !line.is_copy && (0..count as i32).contains(partition);
-            let selected = self.args.partition.or(line.record.partition.filter(is_chosen));
-            self.destination.prepare(&mut line.record, selected).map_err(|reason| {
-                failure!(
-                    "Cannot produce line {}: {}. Line {first} and all later lines were not sent.",
-                    line.number,
-                    printable(&reason)
-                )
-            })?;
+            let selected = self.args.partition.or(line.record.partition.filter(|_| !line.is_copy));
+            self.destination.inspect(&line.record, selected, terminal).await?;
+            let prepared = match selected {
+                Some(partition) if !(0..self.destination.partition_count as i32).contains(&partition) => {
+                    let remedy = if self.args.partition.is_some() {
+                        "correct --partition"
+                    } else {
+                        "use --repartition"
+                    };
+                    Err(format!(
+                        "topic {} has no partition {partition}; {remedy}",
+                        self.args.topic
+                    ))
+                }
+                _ => self.destination.prepare(&mut line.record, selected),
+            };
+            let number = line.number;
+            prepared.map_err(|reason| invalid_block(number, &reason, &lines))?;
         }
         for line in lines {
             self.sink.send(line.record, line.number, terminal).await?;
         }
         Ok(())
     }
+}
+
+fn invalid_block(number: u64, reason: &str, block: &[EncodedLine]) -> Failure {
+    let first = block.first().map_or(number, |line| line.number);
+    failure!(
+        "Cannot produce line {number}: {}. Line {first} and all later lines were not sent.",
+        printable(reason)
+    )
 }
 
 fn invalid_line(number: u64, reason: &str) -> Failure {
@@ -272,10 +355,7 @@ fn invalid_line(number: u64, reason: &str) -> Failure {
     )
 }
 
-const GROUP_WARNING: &str = "If the input came from klamm consume --group, the group has also committed records that were not \
-    sent. Rewind it with klamm group seek, and use klamm copy --group, which commits only acknowledged records.";
 const FAILURES_SHOWN: u64 = 10;
-const LINE_BYTES_MAX: usize = 256 << 20;
 pub(crate) const EXAMPLES: &str = "Examples:
   echo hello | klamm produce orders
   klamm produce orders --schema order.avsc < orders.jsonl

@@ -9,9 +9,8 @@ use klamm_registry_client::{ErrorKind, RecordPart, RegistryClient, RegistryError
 use klamm_schema::{Schema, SchemaId};
 
 use super::selection::SelectionArgs;
-use super::subjects::{Subjects, find_envelope, find_subjects, payload_mut};
+use super::subjects::{NO_DISCOVERY, Subjects, find_envelope, find_subjects, payload_mut};
 use crate::failure::Failure;
-use crate::terminal::Terminal;
 use crate::verbs::Session;
 
 pub(super) struct SchemaMapper<'a> {
@@ -20,7 +19,6 @@ pub(super) struct SchemaMapper<'a> {
     topics: [&'a str; 2],
     /// The registries of both sides, or `None` until a record has a schema ID.
     registries: Option<[Option<RegistryClient>; 2]>,
-    lacks_source_registry: Option<bool>,
     /// The parts that need a check.
     parts: Vec<RecordPart>,
     subjects: Subjects,
@@ -40,10 +38,9 @@ impl<'a> SchemaMapper<'a> {
         source: &'a Session,
         topic: &'a str,
         target: &'a Session,
-        terminal: &mut Terminal<'_>,
     ) -> Result<Self, Failure> {
         let mut parts = selection.formats.automatic_parts();
-        let subjects = find_subjects(target, topic, &parts, terminal).await?;
+        let subjects = find_subjects(target, topic, &parts).await?;
         // Within one registry, every ID stays valid.
         if std::ptr::eq(source, target) {
             parts.retain(|part| subjects.contains_key(part));
@@ -52,7 +49,6 @@ impl<'a> SchemaMapper<'a> {
             sessions: [source, target],
             topics: [&selection.topic, topic],
             registries: None,
-            lacks_source_registry: None,
             parts,
             subjects,
             mappings: BTreeMap::new(),
@@ -112,10 +108,11 @@ impl<'a> SchemaMapper<'a> {
         let has_subject = self.subjects.contains_key(&part);
         let registries = self.find_registries().await?;
         let (source, target) = match registries {
-            [None, None] if !Box::pin(self.lacks_source_registry()).await => return Ok(Mapping::Plain),
+            // Within one cluster, the ID stays valid even if this user cannot see the registry.
+            [None, _] if std::ptr::eq(self.sessions[0], self.sessions[1]) => return Ok(Mapping::Same),
             [None, _] => {
                 return Err(format!(
-                    "the {part} seems to have {id}, but the source's registry is unknown; create its profile with --registry"
+                    "the {part} seems to have {id}, but the source's registry is unknown; {NO_DISCOVERY}"
                 ));
             }
             [Some(source), target] => (source, target),
@@ -141,29 +138,16 @@ impl<'a> SchemaMapper<'a> {
             }
         }
         Err(format!(
-            "the {part} has {id}, whose schema the destination's subject lacks; \
+            "the {part} has {id}, whose schema the destination's subject lacks or this user cannot see; \
              register it there with klamm schema create {subject} FILE{}",
             self.sessions[1].cluster_option()
         ))
-    }
-
-    /// Returns whether only the destination has a registry. Although it is empty, it will assign the source's IDs to other schemas.
-    async fn lacks_source_registry(&mut self) -> bool {
-        let [source, target] = self.sessions;
-        match self.lacks_source_registry {
-            Some(known) => known,
-            None => {
-                let lacks = target.serves_registry().await && !source.serves_registry().await;
-                *self.lacks_source_registry.insert(lacks)
-            }
-        }
     }
 
     async fn find_registries(&mut self) -> Result<[Option<RegistryClient>; 2], String> {
         if let Some(registries) = &self.registries {
             return Ok(registries.clone());
         }
-        // A denial at the destination has already caused a warning.
         let explain = |failure: Failure| {
             if failure.is_cluster_denial() {
                 return Ok(None);

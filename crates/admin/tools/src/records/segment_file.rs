@@ -9,17 +9,23 @@ use klamm_client::ProducerRecord;
 use klamm_log::{DirName, FileName};
 use klamm_records::control::ControlRecord;
 use klamm_records::{Batch, DecompressionLimits};
-use klamm_types::{Offset, ProducerId};
+use klamm_types::{Offset, ProducerId, TopicPartition};
 
 use crate::dump_log::segment::SegmentReader;
 use crate::failure::{Failure, bail, failure};
 use crate::terminal::Terminal;
 
-/// What to do with the records of a transaction that has no marker in the file.
+/// Whether to send records that the file alone does not prove to be valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum Undecided {
+pub(super) enum Choice {
     Include,
     Omit,
+}
+
+pub(super) struct StoredRecord {
+    pub(super) epoch: i32,
+    pub(super) offset: i64,
+    pub(super) record: ProducerRecord,
 }
 
 pub(super) struct SegmentFile {
@@ -33,7 +39,7 @@ pub(super) struct SegmentFile {
 
 impl SegmentFile {
     /// Verifies the whole file, so that a damaged one produces no record.
-    pub(super) fn open(path: &Path, undecided: Option<Undecided>, terminal: &Terminal<'_>) -> Result<Self, Failure> {
+    pub(super) fn open(path: &Path, undecided: Option<Choice>, terminal: &Terminal<'_>) -> Result<Self, Failure> {
         let Some(mut reader) = SegmentReader::open(path, terminal).ok().filter(|reader| reader.end > 0) else {
             bail!(
                 "No records were sent, because {} is missing, unreadable, empty or a pipe. Pass a regular file.",
@@ -81,27 +87,28 @@ impl SegmentFile {
             path: path.to_owned(),
             reader,
             markers,
-            includes_undecided: undecided == Some(Undecided::Include),
+            includes_undecided: undecided == Some(Choice::Include),
             omitted_count: 0,
         })
     }
 
     /// Returns the partition in the name of a set-aside file, or in that of a segment's directory.
-    pub(super) fn partition(&self) -> Option<i32> {
+    pub(super) fn partition(&self) -> Option<TopicPartition> {
         let name = self.path.file_name()?.to_str()?;
         if FileName::parse(name).is_some() {
-            return Some(
-                DirName::parse(self.path.parent()?.file_name()?.to_str()?)?
-                    .topic_partition
-                    .partition
-                    .0,
-            );
+            return Some(DirName::parse(self.path.parent()?.file_name()?.to_str()?)?.topic_partition);
         }
-        name.rsplit('.').nth(4)?.rsplit_once('-')?.1.parse().ok()
+        let (topic, partition) = name.rsplitn(5, '.').nth(4)?.split_once('.')?.1.rsplit_once('-')?;
+        Some(TopicPartition::new(topic, partition.parse().ok()?))
     }
 
-    /// Returns the records of the next batch with their offsets, or `None` at the end of the file.
-    pub(super) fn next_batch(&mut self, topic: &str) -> Result<Option<Vec<(Offset, ProducerRecord)>>, Failure> {
+    pub(super) fn rewind(&mut self) {
+        self.reader.position = 0;
+        self.omitted_count = 0;
+    }
+
+    /// Returns the records of the next batch, or `None` at the end of the file.
+    pub(super) fn next_batch(&mut self, topic: &str) -> Result<Option<Vec<StoredRecord>>, Failure> {
         let Some(bytes) = self.reader.next()? else {
             return Ok(None);
         };
@@ -131,7 +138,11 @@ impl SegmentFile {
                 value: copy(record.value),
                 headers: headers.collect(),
             };
-            found.push((record.offset, copied));
+            found.push(StoredRecord {
+                epoch: batch.leader_epoch().0,
+                offset: record.offset.0,
+                record: copied,
+            });
         }
         let producer = batch.producer_id();
         let marker = self

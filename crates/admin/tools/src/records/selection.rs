@@ -7,9 +7,10 @@ use klamm_config::Properties;
 use klamm_record_text::{RecordFilter, SearchScope, parse_partitions};
 use klamm_types::{ErrorCode, TopicPartition};
 
+use super::scan::Scan;
 use super::tail::Ranges;
 use super::{FormatArgs, find_topic};
-use crate::failure::{Failure, bail, failure};
+use crate::failure::{Failure, Outcome, bail, failure};
 use crate::terminal::{Terminal, printable};
 use crate::verbs::Session;
 use crate::verbs::time::parse_instant;
@@ -23,10 +24,10 @@ pub(super) struct SelectionArgs {
     /// Select the last COUNT matching records of the topic
     #[arg(long, value_name = "COUNT", group = "start", conflicts_with = "max_messages")]
     pub(super) tail: Option<usize>,
-    /// Start at a time, such as 15m, 2d or 2026-03-01T14:30:00Z
+    /// Select only records at or after a time, such as 15m, 2d or 2026-03-01T14:30:00Z
     #[arg(long, value_name = "TIME", group = "start")]
     since: Option<String>,
-    /// Stop each partition before its first record at or after this time, and exit
+    /// Select only records before this time, and exit at the end of the topic
     #[arg(long, value_name = "TIME", conflicts_with = "follow")]
     pub(super) until: Option<String>,
     /// Start at this offset of one partition
@@ -57,14 +58,28 @@ pub(super) struct SelectionArgs {
     pub(super) formats: FormatArgs,
 }
 
+/// The values of `--since` and `--until`.
+#[derive(Clone, Copy)]
+pub(super) struct Times {
+    pub(super) since_ms: Option<i64>,
+    until_ms: Option<i64>,
+}
+
 impl SelectionArgs {
-    pub(super) fn record_filter(&self) -> Result<RecordFilter, Failure> {
+    pub(super) fn record_filter(&self, times: Times) -> Result<RecordFilter, Failure> {
         let [key, text] = [&self.key, &self.contains].map(|text| text.as_deref().unwrap_or_default());
         let mut filter = RecordFilter::new(key, text, SearchScope::Everything);
         for conditions in &self.filter {
             filter.add_conditions(conditions).map_err(Failure::Message)?;
         }
+        filter.select_times(times.since_ms, times.until_ms);
         Ok(filter)
+    }
+
+    /// Returns the options that exclude records for good, or `None` if there are none. A group stops before `--until` instead.
+    pub(super) fn describe_filter(&self) -> Option<String> {
+        let is_filtered = !self.filter.is_empty() || self.key.is_some() || self.contains.is_some();
+        is_filtered.then(|| serde_json::json!([self.filter, self.key, self.contains]).to_string())
     }
 
     pub(super) fn client_properties(&self, session: &Session) -> Properties {
@@ -104,36 +119,58 @@ impl SelectionArgs {
         Ok((partitions.collect(), count))
     }
 
-    pub(super) fn since_ms(&self, terminal: &Terminal<'_>) -> Result<Option<i64>, Failure> {
+    pub(super) fn times(&self, terminal: &Terminal<'_>) -> Result<Times, Failure> {
         let now_ms = terminal.io.clock.wall().0;
-        self.since
-            .as_deref()
-            .map(|text| parse_instant(text, now_ms))
-            .transpose()
-    }
-
-    /// Returns the parts of `ranges` that are before `--until`.
-    pub(super) async fn apply_until(
-        &self,
-        client: &Client,
-        ranges: &Ranges,
-        terminal: &Terminal<'_>,
-    ) -> Result<Ranges, Failure> {
-        let mut ranges = ranges.clone();
-        let Some(until) = &self.until else {
-            return Ok(ranges);
-        };
-        let until_ms = parse_instant(until, terminal.io.clock.wall().0)?;
-        if self.since_ms(terminal)?.is_some_and(|since_ms| until_ms < since_ms) {
+        let parse = |text: &Option<String>| text.as_deref().map(|text| parse_instant(text, now_ms)).transpose();
+        let (since_ms, until_ms) = (parse(&self.since)?, parse(&self.until)?);
+        if until_ms.is_some() && until_ms < since_ms {
             bail!(
                 "The time of --until is before --since. A duration counts back from now, as in --since 2h --until 1h."
             );
         }
-        let ends = find_offsets_at(client, &ranges, until_ms).await?;
-        for (range, end) in ranges.values_mut().zip(ends.into_values()) {
-            range.end = end;
+        Ok(Times { since_ms, until_ms })
+    }
+
+    /// Ends a group's ranges at their first record after `--until`, because the group must not commit past it. Returns the rest.
+    pub(super) async fn split_for_group(
+        &self,
+        client: &Client,
+        ranges: &mut Ranges,
+        times: Times,
+    ) -> Result<Ranges, Failure> {
+        let mut rest = Ranges::new();
+        if let Some(until_ms) = times.until_ms.filter(|_| self.group.is_some()) {
+            let ends = find_offsets_at(client, ranges, until_ms).await?;
+            for ((partition, range), end) in ranges.iter_mut().zip(ends.into_values()) {
+                rest.insert(partition.clone(), end..std::mem::replace(&mut range.end, end));
+            }
         }
-        Ok(ranges)
+        Ok(rest)
+    }
+
+    /// Fails if the `rest` from [`Self::split_for_group`] has a record before `--until`.
+    pub(super) async fn check_rest(
+        &self,
+        client: &Client,
+        rest: &Ranges,
+        times: Times,
+        terminal: &mut Terminal<'_>,
+    ) -> Outcome {
+        if rest.is_empty() || self.max_messages.is_some() {
+            return Ok(());
+        }
+        let mut scan = Scan::new(client, rest, IsolationLevel::ReadUncommitted, terminal);
+        while let Some(records) = scan.next(terminal).await? {
+            if let Some(record) = records.iter().find(|record| Some(record.timestamp) < times.until_ms) {
+                bail!(
+                    "The group has stopped at the first record after --until, but offset {} of {} is older and was not read. \
+                     Continue with a later time, or without --until.",
+                    record.offset,
+                    record.partition
+                );
+            }
+        }
+        Ok(())
     }
 
     /// Returns `--offset`, which must be in the only range.
@@ -177,35 +214,6 @@ pub(super) async fn find_offsets_at(client: &Client, ranges: &Ranges, time_ms: i
     Ok(offsets)
 }
 
-/// Returns the last stable offsets, and warns about the first range that extends past the start of an open transaction.
-pub(super) async fn report_open_transactions(
-    client: &Client,
-    ranges: &Ranges,
-    isolation: IsolationLevel,
-    consequence: &str,
-    terminal: &mut Terminal<'_>,
-) -> Result<Offsets, Failure> {
-    let stable = list_ends(client, ranges, isolation).await?;
-    if let Some((partition, offset)) = find_open_transaction(&stable, ranges) {
-        terminal.error_line(format!(
-            "WARN {partition} has an open transaction at offset {offset}. {consequence}"
-        ))?;
-    }
-    Ok(stable)
-}
-
-pub(super) async fn list_ends(client: &Client, ranges: &Ranges, isolation: IsolationLevel) -> Result<Offsets, Failure> {
-    list_offsets(client, ranges.keys(), LATEST_TIMESTAMP, isolation).await
-}
-
-/// Returns the first partition whose last stable offset is inside its range.
-pub(super) fn find_open_transaction<'a>(stable: &'a Offsets, ranges: &Ranges) -> Option<(&'a TopicPartition, &'a i64)> {
-    let mut pairs = stable.iter().zip(ranges.values());
-    pairs
-        .find(|((_, offset), range)| **offset < range.end)
-        .map(|(found, _)| found)
-}
-
 /// Returns an offset for every partition, or fails.
 async fn list_offsets(
     client: &Client,
@@ -222,11 +230,11 @@ async fn list_offsets(
     {
         Ok(found) => Ok((partition, found.offset)),
         Err(code) => Err(failure!(
-            "Cannot find the offsets of {partition}: {} To read the other partitions, use --partition.",
+            "Cannot find the offsets of {partition}: {} To use only the other partitions, add --partition.",
             java::error_message(&ClientError::from_code(code))
         )),
     };
     requested.into_keys().map(find).collect()
 }
 
-type Offsets = BTreeMap<TopicPartition, i64>;
+pub(super) type Offsets = BTreeMap<TopicPartition, i64>;

@@ -5,24 +5,21 @@ use std::time::Duration;
 
 use klamm_client::ProducerRecord;
 use klamm_io::time;
-use klamm_registry_client::{PayloadEncoder, RecordPart};
+use klamm_record_text::TopicSchema;
+use klamm_registry_client::{RecordPart, RegistryClient};
 use klamm_schema::Envelope;
 
+use super::destination::read_sample;
 use crate::failure::{Failure, bail};
-use crate::terminal::{Terminal, printable};
+use crate::terminal::printable;
 use crate::verbs::Session;
 
-/// The latest schema of each part that has a subject.
-pub(super) type Subjects = BTreeMap<RecordPart, PayloadEncoder>;
+/// The schema of each part that has one.
+pub(super) type Subjects = BTreeMap<RecordPart, TopicSchema>;
 
-/// Looks up the subjects of `parts`. An outage of the registry is an error. A registry that this user cannot find, reach or read
-/// causes only a warning, because most topics do not depend on it.
-pub(super) async fn find_subjects(
-    session: &Session,
-    topic: &str,
-    parts: &[RecordPart],
-    terminal: &mut Terminal<'_>,
-) -> Result<Subjects, Failure> {
+/// Looks up the subjects of `parts`. An outage of the registry is an error. If this user cannot find, reach or read the registry,
+/// the topic's records show whether it has schemas.
+pub(super) async fn find_subjects(session: &Session, topic: &str, parts: &[RecordPart]) -> Result<Subjects, Failure> {
     let mut subjects = Subjects::new();
     if parts.is_empty() {
         return Ok(subjects);
@@ -32,9 +29,9 @@ pub(super) async fn find_subjects(
     let lookup = async {
         if let Some(registry) = session.find_registry().await? {
             for part in parts {
-                match PayloadEncoder::for_latest(&registry, &part.subject(topic)).await {
+                match TopicSchema::find(&registry, topic, *part).await {
                     Err(error) if error.is_unavailable() => return Ok(Some(error.to_string())),
-                    latest => subjects.extend(latest?.map(|encoder| (*part, encoder))),
+                    latest => subjects.extend(latest?.map(|schema| (*part, schema))),
                 }
             }
         }
@@ -48,14 +45,35 @@ pub(super) async fn find_subjects(
             "{}. Repeat the command, or pass {options} to send the bytes unchecked.",
             printable(&format!("{unchecked}: {reason}"))
         ),
-        Err(failure) if failure.is_cluster_denial() => format!(
-            "finding the registry requires DescribeConfigs on the cluster. Create the profile with --registry URL, or pass \
-             {options} to send the bytes unchecked."
-        ),
-        Err(failure) => failure.to_string(),
+        Err(failure) if failure.is_cluster_denial() => NO_DISCOVERY.to_owned(),
+        Err(failure) => failure.to_string().trim_end_matches('.').to_owned(),
     };
-    terminal.error_line(printable(&format!("WARN {unchecked}: {reason}")))?;
+    let Ok(sample) = Box::pin(read_sample(session, topic)).await else {
+        bail!(
+            "{}. To send the bytes unchecked, pass {options}.",
+            printable(&format!("{unchecked}, or read its records: {reason}"))
+        );
+    };
+    for part in parts
+        .iter()
+        .filter(|part| sample.schema_ids(**part).iter().any(Option::is_some))
+    {
+        subjects.insert(*part, TopicSchema(Err(reason.clone())));
+    }
     Ok(subjects)
+}
+
+/// Switches the keys' schema to the version that the topic's keys have.
+pub(super) async fn follow_keys(
+    session: &Session,
+    registry: &RegistryClient,
+    topic: &str,
+    schema: TopicSchema,
+) -> Result<TopicSchema, Failure> {
+    Ok(match Box::pin(read_sample(session, topic)).await {
+        Ok(sample) => schema.follow_keys(registry, topic, &sample).await?,
+        Err(error) => TopicSchema(Err(format!("its keys cannot be read to find their version ({error})"))),
+    })
 }
 
 /// Finds the schema ID in the header or the prefix of a key or value.
@@ -76,4 +94,6 @@ pub(super) fn payload_mut(record: &mut ProducerRecord, part: RecordPart) -> &mut
     }
 }
 
+pub(super) const NO_DISCOVERY: &str =
+    "finding the registry requires DescribeConfigs on the cluster, or a profile that was created with --registry URL";
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);

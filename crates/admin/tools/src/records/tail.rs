@@ -5,12 +5,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
-use std::sync::Arc;
 
 use klamm_client::{Client, ConsumerConfig, StartOffset};
 use klamm_types::TopicPartition;
 
 use super::printer::{Printer, print};
+use super::scan::end_offsets;
 use crate::failure::{Failure, Outcome};
 use crate::record_source::RecordSource;
 use crate::terminal::Terminal;
@@ -110,12 +110,7 @@ impl Tail<'_> {
         terminal: &mut Terminal<'_>,
     ) -> Result<LinesByPartition, Failure> {
         let config = ConsumerConfig {
-            end_offsets: Some(Arc::new(
-                unread
-                    .iter()
-                    .map(|(partition, range)| (partition.clone(), range.end))
-                    .collect(),
-            )),
+            end_offsets: Some(end_offsets(unread)),
             reset: StartOffset::Earliest,
             ..self.config.clone()
         };

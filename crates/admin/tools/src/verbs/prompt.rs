@@ -6,7 +6,7 @@ use crate::failure::{Failure, Outcome, bail};
 use crate::terminal::{Terminal, printable};
 
 /// Fails unless the user agrees. A script needs no confirmation.
-pub(super) fn confirm(question: &str, terminal: &mut Terminal<'_>) -> Outcome {
+pub(crate) fn confirm(question: &str, terminal: &mut Terminal<'_>) -> Outcome {
     if !has_user(terminal) {
         return Ok(());
     }

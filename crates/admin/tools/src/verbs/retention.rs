@@ -1,4 +1,4 @@
-//! Finds the config changes of `klamm topic alter` that make the broker delete records.
+//! Finds the config changes of `klamm topic alter` and `klamm import` that make the broker delete records.
 
 use klamm_client::{Admin, resource_type};
 use klamm_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
@@ -7,7 +7,7 @@ use super::units;
 use crate::failure::Failure;
 
 /// Returns a sentence for each change that can delete records. A change without a value returns a config to its default.
-pub(super) async fn describe_deletions(
+pub(crate) async fn describe_deletions(
     admin: &Admin,
     topic: &str,
     changes: &[(String, Option<String>)],

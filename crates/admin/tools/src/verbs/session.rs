@@ -17,7 +17,7 @@ pub(crate) struct Session {
     pub(crate) admin: Admin,
     /// The client properties, with resolved config providers.
     pub(crate) properties: Properties,
-    target: ClusterTarget,
+    pub(super) target: ClusterTarget,
 }
 
 impl Session {
@@ -72,13 +72,6 @@ impl Session {
             return Ok(None);
         }
         locator.connect(discovery).await.map(Some)
-    }
-
-    /// Returns whether the brokers serve a registry, even an empty one.
-    pub(crate) async fn serves_registry(&self) -> bool {
-        let locator = self.registry_locator();
-        let discovery = locator.discover(Some(&self.admin)).await;
-        matches!(discovery, Ok(Discovery::Brokers(brokers)) if brokers.serve_registry())
     }
 
     fn registry_locator(&self) -> RegistryLocator {

@@ -6,6 +6,7 @@ use klamm_client::{
 };
 use klamm_config::Scope;
 use klamm_protocol::messages::create_partitions_request::CreatePartitionsTopic;
+use klamm_protocol::messages::create_topics_response::CreatableTopicResult;
 use klamm_protocol::messages::metadata_response::MetadataResponseTopic;
 use klamm_types::{ErrorCode, TopicPartition};
 use serde_json::{Value, json};
@@ -14,6 +15,7 @@ use super::output::{Columns, Output, format_fields, format_section, format_setti
 use super::session::{access_remedy, explain_change};
 use super::{Actions, Session, reject_internal, retention, units};
 use crate::admin::PARTITIONS_PER_PAGE;
+use crate::balance::{self, LimitArgs, SessionOptions, WaitArgs};
 use crate::failure::{Failure, Outcome, bail};
 use crate::terminal::{Terminal, printable};
 use crate::{suggestion, topics};
@@ -34,7 +36,7 @@ pub(super) enum Action {
     },
     /// Create topics
     Create(CreateArgs),
-    /// Change the configs of a topic, or add partitions
+    /// Change the configs or the replication factor of a topic, or add partitions
     Alter(AlterArgs),
     /// Delete topics with all their records
     #[command(alias = "rm")]
@@ -79,6 +81,9 @@ pub(super) struct AlterArgs {
     /// The new total number of partitions; keys then map to other partitions
     #[arg(short, long, value_name = "COUNT", group = "change")]
     partitions: Option<i32>,
+    /// The new replication factor; the command waits until the replicas are copied
+    #[arg(short, long, visible_alias = "replication-factor", value_name = "COUNT", group = "change", value_parser = value_parser!(i16).range(1..))]
+    replicas: Option<i16>,
     /// Set a config, such as retention.ms=7d or retention.bytes=10GiB; can be repeated
     #[arg(short, long, value_name = "KEY=VALUE", value_parser = parse_config, group = "change")]
     config: Vec<(String, String)>,
@@ -88,9 +93,13 @@ pub(super) struct AlterArgs {
     /// Allow an internal topic; new partitions break its groups, transactions or schemas
     #[arg(long)]
     internal: bool,
-    /// Do not prompt before a change that deletes records
+    /// Do not prompt before a change that deletes records or replicas
     #[arg(short, long)]
     yes: bool,
+    #[command(flatten, next_help_heading = "With --replicas")]
+    limits: LimitArgs,
+    #[command(flatten)]
+    wait: WaitArgs,
 }
 
 pub(super) async fn run(args: &Actions<Action>, session: &Session, terminal: &mut Terminal<'_>) -> Outcome {
@@ -232,19 +241,40 @@ async fn describe(admin: &Admin, names: &[String], output: &mut Output<'_, '_>) 
 
 async fn create(admin: &Admin, args: &CreateArgs, output: &mut Output<'_, '_>) -> Outcome {
     // An unreachable cluster fails once instead of once per topic.
-    admin.client.nodes().await?;
+    let broker_count = admin.client.nodes().await?.len();
     let configs = Vec::from_iter(args.config.iter().map(|(key, value)| (key.as_str(), value.as_str())));
     let mut results = Vec::new();
     for name in &args.names {
         let mut topic = new_topic(name, &configs);
         topic.num_partitions = args.partitions.unwrap_or(topic.num_partitions);
         topic.replication_factor = args.replicas.unwrap_or(topic.replication_factor);
-        match admin.create_topic(topic).await {
+        match admin.create_and_describe_topic(topic).await {
+            // A single broker can have no margin.
+            Ok(created) if broker_count > 1 => {
+                describe_missing_margin(&created).map_or(Ok(()), |note| output.terminal.error_line(note))?;
+                results.push((name.clone(), Ok(())));
+            }
             Err(error) if args.if_not_exists && error.code() == Some(ErrorCode::TOPIC_ALREADY_EXISTS) => {}
-            result => results.push((name.clone(), result)),
+            result => results.push((name.clone(), result.map(drop))),
         }
     }
     output.print_results("Created", "topic", results)
+}
+
+fn describe_missing_margin(topic: &CreatableTopicResult) -> Option<String> {
+    let entry = topic
+        .configs
+        .iter()
+        .flatten()
+        .find(|entry| entry.name == "min.insync.replicas")?;
+    let min_isr: i16 = entry.value.as_deref()?.parse().ok()?;
+    let (name, factor) = (&topic.name, topic.replication_factor);
+    (factor <= min_isr).then(|| {
+        format!(
+            "Topic {name} has the replication factor {factor} and min.insync.replicas={min_isr}, so a partition rejects writes \
+             with acks=all while one of its brokers restarts."
+        )
+    })
 }
 
 async fn alter(session: &Session, args: &AlterArgs, output: &mut Output<'_, '_>) -> Outcome {
@@ -265,14 +295,7 @@ async fn alter(session: &Session, args: &AlterArgs, output: &mut Output<'_, '_>)
             .map(|(key, value)| (key.clone(), Some(value.clone()))),
     );
     changes.extend(args.unset.iter().map(|key| (key.clone(), None)));
-    let deletions = Box::pin(retention::describe_deletions(admin, name, &changes)).await?;
-    if deletions.is_empty() {
-        session.name_cluster(output.terminal).await?;
-    } else {
-        output.terminal.error_line(deletions.join("\n"))?;
-        let question = format!("Delete the records of {name} that the new configs do not keep?");
-        session.confirm(&question, args.yes, output.terminal).await?;
-    }
+    Box::pin(confirm_losses(session, args, &found, &changes, output.terminal)).await?;
     // The configs come first, because adding partitions cannot be undone.
     if !changes.is_empty() {
         admin
@@ -296,7 +319,49 @@ async fn alter(session: &Session, args: &AlterArgs, output: &mut Output<'_, '_>)
             .error_line("The configs were changed, but adding the partitions failed.")?;
     }
     added.map_err(explain_change)?;
+    if let Some(factor) = args.replicas {
+        let options = SessionOptions {
+            limits: args.limits,
+            wait: args.wait,
+            ..SessionOptions::default()
+        };
+        let change =
+            balance::change_replication_factor(&session.target, name, factor as usize, &options, output.terminal);
+        let changed = Box::pin(change).await;
+        if changed.is_err() && (!changes.is_empty() || args.partitions.is_some()) {
+            output
+                .terminal
+                .error_line("The other changes were applied, but that of the replication factor is incomplete.")?;
+        }
+        changed?;
+    }
     output.print_results("Altered", "topic", vec![(name.clone(), Ok(()))])
+}
+
+/// Names the cluster, and asks before a change that deletes records or replicas.
+async fn confirm_losses(
+    session: &Session,
+    args: &AlterArgs,
+    found: &[MetadataResponseTopic],
+    changes: &[(String, Option<String>)],
+    terminal: &mut Terminal<'_>,
+) -> Outcome {
+    let name = &args.name;
+    let mut losses = retention::describe_deletions(&session.admin, name, changes).await?;
+    let question = if losses.is_empty() {
+        format!("Delete replicas of {name}?")
+    } else {
+        format!("Delete the records of {name} that the new configs do not keep?")
+    };
+    let counts = found.iter().flat_map(|topic| &topic.partitions);
+    let current = counts.map(|partition| partition.replica_nodes.len()).max().unwrap_or(0);
+    let lower = args.replicas.filter(|factor| (*factor as usize) < current);
+    losses.extend(lower.map(|factor| format!("This reduces the replication factor from {current} to {factor}.")));
+    if losses.is_empty() {
+        return session.name_cluster(terminal).await;
+    }
+    terminal.error_line(losses.join("\n"))?;
+    session.confirm(&question, args.yes, terminal).await
 }
 
 /// Rejects unknown keys, because a broker reports success for deleting them. Other brokers can have more keys than Klamm.
@@ -344,6 +409,7 @@ const PARTITIONS: Columns<'_> = &[
 pub(super) const EXAMPLES: &str = "Examples:
   klamm topic create orders -p 6 -c cleanup.policy=compact
   klamm topic alter orders -c retention.ms=7d -c retention.bytes=10GiB
+  klamm topic alter orders --replication-factor 3 --throttle 50MiB
   klamm topic describe orders
 
 Kafka's options work too; see klamm topics --help.";

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use klamm_client::ClientError;
 use klamm_planner::safety::{self, Reservations};
-use klamm_planner::{Assignment, BlockedPartition, Goal, Move, Obstacle, Options, Plan, Scope, Snapshot};
+use klamm_planner::{BlockedPartition, Goal, Move, Obstacle, Options, Plan, Scope, Snapshot, Target};
 use klamm_types::TopicPartition;
 
 use self::lease::{Lease, LeaseState};
@@ -37,8 +37,8 @@ pub struct RunRequest {
     pub holder: RunHolder,
     /// The limits, and in [`Settings::options`] the goals.
     pub settings: Settings,
-    /// The assignment to reach instead of the goals.
-    pub assignments: Option<Vec<Assignment>>,
+    /// The placement to reach instead of the goals.
+    pub target: Option<Target>,
     /// Whether moves start although partitions are offline.
     pub ignores_offline: bool,
 }
@@ -171,7 +171,7 @@ impl<'o> Run<'o> {
         }
         // An operator's command displaces any run, but the continuous balancer never displaces a command.
         let is_own = matches!(&self.phase, Phase::Displaced(lease) if lease.state(&journal) == LeaseState::Held);
-        if is_displaced && !is_own && self.request.assignments.is_some() {
+        if is_displaced && !is_own && self.request.target.is_some() {
             return Ok(RunState::Superseded);
         }
         let other = journal.live_run(cluster.wall_ms()).filter(|_| !is_own);
@@ -264,7 +264,7 @@ impl<'o> Run<'o> {
     /// election is no progress, or the run would plan it again without any delay.
     async fn start_moves(&mut self, observation: &mut Observation, selected: &[usize]) -> Result<bool, ClientError> {
         let mut moves = self.admit(&observation.snapshot, selected);
-        if self.request.assignments.is_none() {
+        if self.request.target.is_none() {
             saved_orders::save(&self.observer.cluster, observation, self.options(), &moves).await?;
         }
         let rejected = if self.lease().is_some() {
@@ -303,9 +303,9 @@ impl<'o> Run<'o> {
             is_continuation: !self.queue.is_empty(),
             ..self.options().clone()
         };
-        let mut plan = match (&self.phase, &self.request.assignments) {
+        let mut plan = match (&self.phase, &self.request.target) {
             (Phase::WindingDown(_), _) => Plan::default(),
-            (_, Some(assignments)) => klamm_planner::plan_assignment(snapshot, &options, assignments),
+            (_, Some(target)) => target.plan(snapshot, &options),
             (_, None) => observation.plan(cluster, &options).await,
         };
         self.rounds.record(cluster.now(), observation, &options);
@@ -411,7 +411,7 @@ impl<'o> Run<'o> {
         self.status.throttled_brokers = self.mover.remove_unused_throttles(observation).await?;
         // An empty log directory needs no further attention, whereas an empty broker must still be unregistered.
         let has_drained =
-            end == RunState::Finished && self.request.assignments.is_none() && matches!(self.phase, Phase::Working(_));
+            end == RunState::Finished && self.request.target.is_none() && matches!(self.phase, Phase::Working(_));
         let snapshot = &observation.snapshot;
         let is_emptied = |entry: &Entry| matches!(entry, Entry::Leaving { broker, directory: Some(path) } if has_drained && is_leaving_directory(snapshot, *broker, path));
         observation.journal.update(cluster, is_emptied, &[]).await?;

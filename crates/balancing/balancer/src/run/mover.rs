@@ -136,7 +136,7 @@ impl Mover {
                     .extend(path.map(|path| (path, &partition.name)));
             }
         }
-        let mut rejections = requests::reassign(&self.cluster, &targets).await?;
+        let mut rejections = requests::reassign(&self.cluster, &targets, false).await?;
         for (broker, replicas) in directories {
             rejections.extend(self.cancel_directory_moves(snapshot, broker, &replicas).await?);
         }
@@ -228,7 +228,8 @@ impl Mover {
         let targets = reassigned
             .map(|planned| (planned.partition.clone(), Some(planned.to.clone())))
             .collect();
-        rejections.extend(requests::reassign(&self.cluster, &targets).await?);
+        let changes_factor = moves.iter().any(|planned| planned.from.len() != planned.to.len());
+        rejections.extend(requests::reassign(&self.cluster, &targets, changes_factor).await?);
         // A reassignment that adds no broker is complete immediately.
         let reordered = moves.iter().filter(|planned| planned.added_brokers().next().is_none());
         let elected = reordered.filter(|planned| planned.copies.is_empty() || planned.from != planned.to);
@@ -322,8 +323,9 @@ fn is_in_progress(snapshot: &Snapshot, partition: &Partition, moving: &MovingRep
             .broker(*broker)
             .is_some_and(|broker| broker.state == BrokerState::Unreachable)
     };
-    let is_reassigning =
-        !moving.added.is_empty() && ongoing.added == moving.added && !partition.changes_replication_factor();
+    let is_reassigning = !moving.added.is_empty()
+        && ongoing.added == moving.added
+        && ongoing.replication_factor_change == moving.replication_factor_change;
     let is_moving_within_broker = moving
         .within_brokers
         .iter()

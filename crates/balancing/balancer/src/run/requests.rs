@@ -17,6 +17,7 @@ pub(super) type Rejections = BTreeMap<TopicPartition, ClientError>;
 pub(super) async fn reassign(
     cluster: &Cluster,
     targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>,
+    changes_factor: bool,
 ) -> Result<Rejections, ClientError> {
     if targets.is_empty() {
         return Ok(Rejections::new());
@@ -24,7 +25,7 @@ pub(super) async fn reassign(
     let mut request = AlterPartitionReassignmentsRequest {
         timeout_ms: CONTROLLER_TIMEOUT_MS,
         // This makes the controller reject a move that was planned from outdated metadata with another replica count.
-        allow_replication_factor_change: false,
+        allow_replication_factor_change: changes_factor,
         topics: requests::reassignable_topics(targets),
         ..Default::default()
     };

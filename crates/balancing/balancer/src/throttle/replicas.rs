@@ -7,6 +7,7 @@
 //! |---|---|
 //! | 1,000,000,000 | the balancer added the entry without the offset to the same list |
 //! | 1,500,000,000 | the balancer moves the replica to another log directory of the broker |
+//! | 1,750,000,000 | the balancer's reassignment adds the broker, and removes none |
 //! | 2,000,000,000 | the balancer's reassignment adds the broker |
 //!
 //! The markers are written before a move starts, and they disappear with the topic.
@@ -42,6 +43,7 @@ pub(crate) struct MovingReplicas {
     /// The replicas that may have to send the data, because any of them can become the leader.
     pub(crate) sources: Vec<i32>,
     pub(crate) added: BTreeSet<i32>,
+    pub(crate) replication_factor_change: isize,
     /// The brokers whose replica moves to another log directory.
     pub(crate) within_brokers: BTreeSet<i32>,
     /// The added brokers that are in sync or have nearly caught up. Their follower throttle is lifted.
@@ -98,15 +100,13 @@ impl ThrottledReplicas {
                 .iter()
                 .any(|list| list.entries.contains(&(offset + number, *broker)))
         };
-        let owns_reassignment =
-            !moving.added.is_empty() && moving.added.iter().all(|broker| has_marker(REASSIGNMENT, broker));
+        let has_all_markers = |offset| moving.added.iter().all(|broker| has_marker(offset, broker));
         let owns_directory_move = moving
             .within_brokers
             .iter()
             .any(|broker| has_marker(DIRECTORY_MOVE, broker));
         if partition.is_reassigning() {
-            // The balancer never changes a replication factor, so another client has replaced such a move.
-            owns_reassignment && !partition.changes_replication_factor()
+            !moving.added.is_empty() && moving.marker_offset().is_some_and(has_all_markers)
         } else {
             owns_directory_move
         }
@@ -130,7 +130,8 @@ impl ThrottledReplicas {
                     needed[list].extend([(*number, broker), (OWN_ENTRY + number, broker)]);
                 }
             }
-            needed[marker_list].extend(moving.added.iter().map(|broker| (REASSIGNMENT + number, *broker)));
+            let offset = moving.marker_offset().unwrap_or(REASSIGNMENT);
+            needed[marker_list].extend(moving.added.iter().map(|broker| (offset + number, *broker)));
             needed[marker_list].extend(
                 moving
                     .within_brokers
@@ -198,6 +199,7 @@ impl MovingReplicas {
             },
             within_brokers: within_brokers.map(|copy| copy.target).collect(),
             added,
+            replication_factor_change: planned.to.len().cast_signed() - planned.from.len().cast_signed(),
             ..Self::default()
         }
     }
@@ -209,11 +211,20 @@ impl MovingReplicas {
         Self {
             sources: sources.map(|replica| replica.broker).collect(),
             added: partition.adding_replicas().map(|replica| replica.broker).collect(),
+            replication_factor_change: partition.replication_factor_change(),
             within_brokers: replicas()
                 .filter(|replica| replica.future.is_some())
                 .map(|replica| replica.broker)
                 .collect(),
             ..Self::default()
+        }
+    }
+
+    /// Returns the offset of the markers for the added brokers, or `None` for a kind of reassignment that only other clients start.
+    fn marker_offset(&self) -> Option<i64> {
+        match self.replication_factor_change {
+            0 => Some(REASSIGNMENT),
+            change => (change == self.added.len().cast_signed()).then_some(GROWTH),
         }
     }
 
@@ -286,6 +297,7 @@ const LEADERS: usize = 0;
 const FOLLOWERS: usize = 1;
 const OWN_ENTRY: i64 = 1_000_000_000;
 const DIRECTORY_MOVE: i64 = 1_500_000_000;
+const GROWTH: i64 = 1_750_000_000;
 const REASSIGNMENT: i64 = 2_000_000_000;
 
 #[cfg(test)]

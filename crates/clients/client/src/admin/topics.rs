@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use klamm_protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
 use klamm_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
+use klamm_protocol::messages::create_topics_response::CreatableTopicResult;
 use klamm_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
 use klamm_protocol::messages::describe_topic_partitions_request as partitions_request;
 use klamm_protocol::messages::describe_topic_partitions_response::{
@@ -83,11 +84,16 @@ pub fn create_topics_request(topics: Vec<CreatableTopic>, timeout_ms: i32) -> Cr
 impl<T: AdminTransport> Admin<T> {
     /// Creates a topic. [`new_topic`] builds the specification.
     pub async fn create_topic(&self, topic: CreatableTopic) -> Result<(), ClientError> {
+        self.create_and_describe_topic(topic).await.map(drop)
+    }
+
+    /// Like [`Self::create_topic`], but returns the topic's size and configs. They are missing without DescribeConfigs on it.
+    pub async fn create_and_describe_topic(&self, topic: CreatableTopic) -> Result<CreatableTopicResult, ClientError> {
         let request = create_topics_request(vec![topic], self.timeout_ms);
         let code = |r: &CreateTopicsResponse| first_error_code(&r.topics, |topic| topic.error_code);
         let response = self.call("createTopics", Target::Controller, &request, code).await?;
         let result = single_result(response.topics)?;
-        ClientError::check(result.error_code, result.error_message.as_deref())
+        ClientError::check(result.error_code, result.error_message.as_deref()).map(|()| result)
     }
 
     /// Creates a topic unless it exists. Returns whether this call created it.

@@ -50,6 +50,8 @@ pub struct GroupConfig {
     pub heartbeat_interval: Duration,
     /// `auto.commit.interval.ms`, or `None` to commit only on request.
     pub auto_commit: Option<Duration>,
+    /// The metadata that is stored with each committed offset.
+    pub commit_metadata: String,
     /// The fetch settings, and the start position for partitions without a committed offset.
     pub consumer: ConsumerConfig,
 }
@@ -260,7 +262,8 @@ impl GroupConsumer {
     /// Commits the marked offsets.
     pub async fn commit(&mut self) -> Result<(), ClientError> {
         let positions = self.positions.iter();
-        let offsets = positions.filter_map(|(tp, position)| Some((tp, (*position)?, String::new())));
+        let offsets =
+            positions.filter_map(|(tp, position)| Some((tp, (*position)?, self.config.commit_metadata.clone())));
         let topics = commit_topics(offsets.collect());
         let (Some(membership), false) = (self.membership, topics.is_empty()) else {
             return Ok(());
@@ -287,6 +290,11 @@ impl GroupConsumer {
             }
             result => result,
         }
+    }
+
+    /// Disables auto-commit, also for [`Self::close`].
+    pub fn stop_committing(&mut self) {
+        self.config.auto_commit = None;
     }
 
     /// Commits if auto-commit is enabled, and leaves the group. A static member keeps its membership. Returns `false` if

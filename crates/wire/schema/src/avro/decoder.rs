@@ -1,7 +1,7 @@
 //! Reads Avro's binary encoding, either to validate it or to print it as JSON.
 //!
-//! `bytes` and `fixed` are printed as Base64, a decimal as a string, and dates as the stored numbers or as text. A union is
-//! printed as its value, or as `{"branch": value}` if two of its branches have the same JSON type.
+//! `bytes` and `fixed` are printed as Base64, a decimal or a UUID as a string, and dates as the stored numbers or as text. A
+//! union is printed as its value, or as `{"branch": value}` if two of its branches have the same JSON type.
 
 use prost::encoding::decode_varint;
 
@@ -10,7 +10,7 @@ use super::model::{AvroSchema, Kind, Primitive, Type, TypeId};
 use super::value_error::ValueResult;
 use crate::decimal::format_decimal;
 use crate::limits::{PAYLOAD_DEPTH_MAX, too_deep};
-use crate::{JsonWriter, WriteResult};
+use crate::{Guid, JsonWriter, WriteResult};
 
 /// Reads a payload that consists of exactly one value. Without `output`, a valid payload causes no allocation.
 pub(super) fn read(
@@ -20,9 +20,14 @@ pub(super) fn read(
     prints_dates: bool,
 ) -> Result<(), String> {
     let root = &schema[schema.root];
-    // For a top-level decimal, Python's serializer omits the length as it does for plain bytes, and Avro's libraries write it.
-    if schema.is_raw_bytes() || matches!(root.kind, Kind::Primitive(Primitive::Bytes)) && !has_length_prefix(bytes) {
-        return output.map_or(Ok(()), |output| print_bytes(bytes, root, output));
+    if matches!(root.kind, Kind::Primitive(Primitive::Bytes)) {
+        // Confluent's serializers omit the length of a top-level decimal as they do for plain bytes, and Avro's libraries write it.
+        if schema.is_raw_bytes() || !has_length_prefix(bytes) {
+            return output.map_or(Ok(()), |output| print_bytes(bytes, root, output));
+        }
+        if output.is_some() && fits_precision(root, bytes) {
+            return Err("the first byte of this decimal is either its length or a part of its value".to_owned());
+        }
     }
     let mut decoder = Decoder {
         schema,
@@ -221,7 +226,7 @@ impl<'a> Input<'a> {
 }
 
 /// Returns whether `bytes` consists of a positive length and exactly that many bytes.
-fn has_length_prefix(mut bytes: &[u8]) -> bool {
+pub(super) fn has_length_prefix(mut bytes: &[u8]) -> bool {
     decode_varint(&mut bytes).is_ok_and(|zigzag| zigzag > 0 && zigzag == 2 * bytes.len() as u64)
 }
 
@@ -268,8 +273,21 @@ pub(super) fn format_number(bytes: &[u8], node: &Type) -> Option<String> {
                 plain
             })
         }
-        LogicalType::Duration | LogicalType::Date(_) | LogicalType::Transparent => None,
+        LogicalType::Duration | LogicalType::Date(_) | LogicalType::Uuid => None,
     }
+}
+
+/// Returns whether `bytes` is a valid decimal with no more digits than its type allows.
+pub(super) fn fits_precision(node: &Type, bytes: &[u8]) -> bool {
+    let Some(number) = format_number(bytes, node).filter(|_| !bytes.is_empty()) else {
+        return false;
+    };
+    let digits = number
+        .trim_start_matches(['-', '0', '.'])
+        .bytes()
+        .filter(u8::is_ascii_digit)
+        .count();
+    !matches!(node.logical, Some(LogicalType::Decimal { precision, .. }) if digits > precision as usize)
 }
 
 fn print_bytes(bytes: &[u8], node: &Type, output: &mut JsonWriter) -> WriteResult {
@@ -281,8 +299,12 @@ fn print_bytes(bytes: &[u8], node: &Type, output: &mut JsonWriter) -> WriteResul
         }
         return output.close('}');
     }
-    match format_number(bytes, node) {
-        Some(number) => output.string(&number),
+    let uuid = bytes
+        .try_into()
+        .ok()
+        .filter(|_| node.logical == Some(LogicalType::Uuid));
+    match format_number(bytes, node).or_else(|| uuid.map(|uuid| Guid(uuid).to_string())) {
+        Some(text) => output.string(&text),
         None => output.bytes(bytes),
     }
 }

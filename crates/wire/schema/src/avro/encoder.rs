@@ -1,57 +1,71 @@
 //! Converts JSON to Avro's binary encoding.
 //!
-//! The input is read in the first [`Form`] that fits. The choice applies to the whole document, because a string such as
-//! `"abcd"` is valid for `bytes` in every form. A missing field takes its default.
+//! The caller selects the [`Form`], because a string such as `"abcd"` is valid for `bytes` in each of them. A missing field
+//! takes its default.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use num_bigint::{BigInt, Sign};
 use prost::encoding::encode_varint;
 
-use super::decoder::{format_number, is_ambiguous};
+use super::decoder::{fits_precision, format_number, has_length_prefix, is_ambiguous};
 use super::logical::{DURATION_UNITS, LogicalType};
 use super::model::{AvroSchema, Fields, Kind, Primitive, Type, TypeId};
 use super::value_error::{ValueError, ValueResult};
-use crate::Budget;
 use crate::decimal::parse_decimal;
 use crate::json_text::{Json, Object};
 use crate::limits::{PAYLOAD_DEPTH_MAX, STEPS_MAX, too_deep};
+use crate::{Budget, Guid};
 
-pub(super) fn encode(schema: &AvroSchema, text: &str, forms: &[Form]) -> Result<Vec<u8>, String> {
-    let (value, rest) = Json::parse_prefix(text, 2 * PAYLOAD_DEPTH_MAX + 1).map_err(|error| error.to_string())?;
-    if !rest.is_empty() {
-        return Err("there is text after the JSON value".to_owned());
-    }
+pub(super) fn encode(schema: &AvroSchema, text: &str, form: Form) -> Result<Vec<u8>, String> {
+    let value = Json::parse_payload(text, 2 * PAYLOAD_DEPTH_MAX + 1)?;
     let mut encoder = Encoder {
         schema,
         output: Vec::new(),
         progress: 0,
+        has_two_readings: None,
         budget: Budget::new(STEPS_MAX + 4 * text.len()),
     };
-    let result = encoder.write_first(forms.iter().copied(), |encoder, form| {
-        encoder.write_value(schema.root, &value, form, 0)
-    });
+    let result = encoder.write_value(schema.root, &value, form, 0);
     result.map(|()| encoder.output).map_err(|error| error.to_string())
+}
+
+/// Returns whether a text could be valid both with and without the names of branches, and mean different values.
+fn has_two_readings(schema: &AvroSchema) -> bool {
+    let mut seen = vec![false; schema.types.len()];
+    let mut pending = vec![schema.root];
+    while let Some(id) = pending.pop() {
+        match &schema[id].kind {
+            _ if std::mem::replace(&mut seen[id], true) => {}
+            Kind::Primitive(Primitive::Bytes) | Kind::Fixed(_) => return true,
+            Kind::Union(branches) if branches.iter().any(|id| may_look_named(schema, *id, branches)) => return true,
+            Kind::Union(branches) => pending.extend(branches),
+            Kind::Record { fields, .. } => pending.extend(fields.values().map(|field| field.type_id)),
+            Kind::Array(inner) | Kind::Map(inner) => pending.push(*inner),
+            Kind::Primitive(_) | Kind::Enum { .. } => {}
+        }
+    }
+    false
+}
+
+/// Returns whether a value of the branch `id` can be an object whose only member has the name of a branch.
+fn may_look_named(schema: &AvroSchema, id: TypeId, branches: &[TypeId]) -> bool {
+    match &schema[id].kind {
+        Kind::Map(_) => true,
+        Kind::Record { fields, .. } => branches.iter().any(|other| fields.contains_key(schema[*other].name())),
+        _ => false,
+    }
 }
 
 /// A way to represent Avro values in JSON.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Form {
-    /// The output of the decoder. The name of a union's branch is optional.
+    /// The output of the decoder. A union names its branch only if the value fits several.
     Printed,
     /// Avro's JSON encoding: a union names its branch, and each character of a string is one byte of `bytes`.
     Specification,
-    /// Like `Specification`, but a decimal is a number. Almost any short text is valid as the bytes of a decimal, so a fallback
-    /// to `Specification` would write `"$1.50"` as another amount.
-    NumericDecimals,
     /// The default of a field, which is like `Specification` without the names of branches.
     Default,
-}
-
-impl Form {
-    fn accepts_dates(self) -> bool {
-        matches!(self, Self::Printed | Self::NumericDecimals)
-    }
 }
 
 struct Encoder<'a> {
@@ -59,6 +73,8 @@ struct Encoder<'a> {
     output: Vec<u8>,
     /// The number of values visited, without those of abandoned attempts.
     progress: usize,
+    /// The cached result of [`has_two_readings`]. Without two readings, any union may name its branch.
+    has_two_readings: Option<bool>,
     /// Limits the attempts for nested unions and the expansion of nested defaults, both of which can be exponential.
     budget: Budget,
 }
@@ -103,7 +119,7 @@ impl Encoder<'_> {
         match (&node.kind, value) {
             (Kind::Primitive(Primitive::Null), Json::Null) => {}
             (Kind::Primitive(Primitive::Boolean), Json::Bool(flag)) => output.push(u8::from(*flag)),
-            (Kind::Primitive(Primitive::Int | Primitive::Long), Json::String(text)) if form.accepts_dates() => {
+            (Kind::Primitive(Primitive::Int | Primitive::Long), Json::String(text)) if form == Form::Printed => {
                 put_long(output, node.date_type()?.parse(text)?);
             }
             (Kind::Primitive(Primitive::Int), _) => put_long(output, i32::try_from(parse_integer(value)?).ok()?.into()),
@@ -111,8 +127,13 @@ impl Encoder<'_> {
             (Kind::Primitive(Primitive::Float), _) => output.extend(parse_float::<f32>(value)?.to_le_bytes()),
             (Kind::Primitive(Primitive::Double), _) => output.extend(parse_float::<f64>(value)?.to_le_bytes()),
             (Kind::Primitive(Primitive::String), Json::String(text)) => put_bytes(output, text.as_bytes()),
-            (Kind::Primitive(Primitive::Bytes), _) if self.schema.is_raw_bytes() => {
-                *output = parse_bytes(node, value, form)?
+            // Confluent's deserializers expect top-level bytes without a length.
+            (Kind::Primitive(Primitive::Bytes), _) if std::ptr::eq(node, &self.schema[self.schema.root]) => {
+                *output = parse_bytes(node, value, form)?;
+                // A leading sign byte keeps the decimal's value, and cannot be mistaken for a length.
+                if matches!(node.logical, Some(LogicalType::Decimal { .. })) && has_length_prefix(output) {
+                    output.insert(0, if output[0] < 0x80 { 0 } else { 0xff });
+                }
             }
             (Kind::Primitive(Primitive::Bytes), _) => put_bytes(output, &parse_bytes(node, value, form)?),
             (Kind::Fixed(size), _) => {
@@ -147,11 +168,14 @@ impl Encoder<'_> {
     fn write_union(&mut self, branches: &[TypeId], value: &Json, form: Form, depth: usize) -> ValueResult {
         self.spend(branches.len())?;
         let schema = self.schema;
-        let needs_name = matches!(form, Form::Specification | Form::NumericDecimals);
-        let allows_name = needs_name || form == Form::Printed && is_ambiguous(schema, branches);
-        let wrapper = value.as_object().filter(|members| allows_name && members.len() == 1);
+        let needs_name = form == Form::Specification;
+        let is_ambiguous = form == Form::Printed && is_ambiguous(schema, branches);
+        let wrapper = value
+            .as_object()
+            .filter(|members| form != Form::Default && members.len() == 1);
         if let Some((name, inner)) = wrapper.and_then(Object::first)
             && let Some((index, id)) = (0..).zip(branches).find(|(_, id)| schema[**id].name() == name)
+            && (needs_name || is_ambiguous || !*self.has_two_readings.get_or_insert_with(|| has_two_readings(schema)))
         {
             self.progress += 1;
             put_long(&mut self.output, index);
@@ -166,10 +190,7 @@ impl Encoder<'_> {
         // Likewise, a date takes text only if no other branch does.
         let is_text = value.as_str().is_some();
         candidates.sort_by_key(|(_, id)| (is_text && schema[**id].date_type().is_some(), is_decimal(&schema[**id])));
-        self.write_first(candidates, |encoder, (index, id)| {
-            put_long(&mut encoder.output, index);
-            encoder.write_value(*id, value, form, depth)
-        })
+        self.write_branch(&candidates, is_ambiguous, value, form, depth)
     }
 
     fn write_block<T>(
@@ -185,30 +206,46 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    /// Writes the first alternative that succeeds. If all fail, it returns the error of the one that made the most progress.
-    fn write_first<T>(
+    /// Writes the first branch that fits, which must be the only one if `is_exclusive` is set. If none fits, it returns the
+    /// error of the branch that made the most progress.
+    fn write_branch(
         &mut self,
-        alternatives: impl IntoIterator<Item = T>,
-        write: impl Fn(&mut Self, T) -> ValueResult,
+        branches: &[(i64, &TypeId)],
+        is_exclusive: bool,
+        value: &Json,
+        form: Form,
+        depth: usize,
     ) -> ValueResult {
-        let length = self.output.len();
         let start = self.progress;
         let mut furthest = start;
         let mut best_error = None;
-        for alternative in alternatives {
-            self.output.truncate(length);
+        let mut written = None;
+        for (index, id) in branches {
+            let length = self.output.len();
             self.progress = start;
-            let Err(error) = write(self, alternative) else {
-                return Ok(());
-            };
-            self.spend(FAILED_ATTEMPT_BYTES)?;
-            if self.progress > furthest {
-                furthest = self.progress;
-                best_error = Some(error);
+            put_long(&mut self.output, *index);
+            let name = self.schema[**id].name();
+            match (self.write_value(**id, value, form, depth), written) {
+                (Ok(()), _) if !is_exclusive => return Ok(()),
+                (Ok(()), None) => (written, furthest) = (Some(name), self.progress.max(furthest)),
+                (Ok(()), Some(first)) => {
+                    let remedy = format!("write {{\"{first}\": …}} or {{\"{name}\": …}}");
+                    return Err(format!("the value fits two branches of its union; {remedy}").into());
+                }
+                (Err(error), _) => {
+                    self.output.truncate(length);
+                    self.spend(FAILED_ATTEMPT_BYTES)?;
+                    if self.progress > furthest {
+                        (furthest, best_error) = (self.progress, Some(error));
+                    }
+                }
             }
         }
         self.progress = furthest;
-        Err(best_error.unwrap_or_else(|| "the union has no branch for the value".into()))
+        match written {
+            Some(_) => Ok(()),
+            None => Err(best_error.unwrap_or_else(|| "the union has no branch for the value".into())),
+        }
     }
 
     /// Counts one step, and more for the `bytes` that the step processes.
@@ -227,9 +264,12 @@ fn describe_expected(node: &Type, form: Form) -> String {
         (Some(LogicalType::Decimal { precision, scale }), _) => {
             format!("expected a decimal number with precision {precision} and scale {scale}")
         }
-        (Some(LogicalType::Date(date_type)), _) if form.accepts_dates() => format!("expected {}", date_type.describe()),
+        (Some(LogicalType::Date(date_type)), _) if form == Form::Printed => {
+            format!("expected {}", date_type.describe())
+        }
         (Some(LogicalType::BigDecimal), _) => "expected a decimal".to_owned(),
         (Some(LogicalType::Duration), _) => "expected months, days and milliseconds".to_owned(),
+        (Some(LogicalType::Uuid), _) => "expected a UUID".to_owned(),
         (_, Kind::Primitive(Primitive::Bytes)) => "expected bytes in Base64".to_owned(),
         (_, Kind::Fixed(size)) => format!("expected {size} bytes in Base64"),
         _ => format!("expected a value of type {}", node.describe()),
@@ -277,7 +317,12 @@ fn parse_bytes(node: &Type, value: &Json, form: Form) -> Option<Vec<u8>> {
                 .map(Vec::into_flattened)
         }
         Json::Number(text) => encode_decimal(node, text),
-        Json::String(text) if is_decimal(node) && is_number(text, form) => encode_decimal(node, text),
+        Json::String(text) if form == Form::Printed && is_decimal(node) && parse_decimal(text).is_some() => {
+            encode_decimal(node, text)
+        }
+        Json::String(text) if form == Form::Printed && node.logical == Some(LogicalType::Uuid) => Guid::parse(text)
+            .map(|uuid| uuid.0.into())
+            .or_else(|| STANDARD.decode(text).ok()),
         Json::String(text) if form == Form::Printed => STANDARD
             .decode(text)
             .ok()
@@ -290,15 +335,6 @@ fn parse_bytes(node: &Type, value: &Json, form: Form) -> Option<Vec<u8>> {
             (form == Form::Default || !is_decimal(node) || fits_precision(node, &bytes)).then_some(bytes)
         }
         _ => None,
-    }
-}
-
-/// Returns whether the string for a decimal is meant as a number.
-fn is_number(text: &str, form: Form) -> bool {
-    match form {
-        Form::Printed => parse_decimal(text).is_some(),
-        Form::NumericDecimals => true,
-        Form::Specification | Form::Default => false,
     }
 }
 
@@ -321,22 +357,9 @@ fn encode_decimal(node: &Type, text: &str) -> Option<Vec<u8>> {
             put_bytes(&mut bytes, &unscaled.to_signed_bytes_be());
             put_long(&mut bytes, scale);
         }
-        LogicalType::Duration | LogicalType::Date(_) | LogicalType::Transparent => return None,
+        LogicalType::Duration | LogicalType::Date(_) | LogicalType::Uuid => return None,
     }
     fits_precision(node, &bytes).then_some(bytes)
-}
-
-/// Returns whether `bytes` is a valid decimal with no more digits than its type allows.
-fn fits_precision(node: &Type, bytes: &[u8]) -> bool {
-    let Some(number) = format_number(bytes, node).filter(|_| !bytes.is_empty()) else {
-        return false;
-    };
-    let digits = number
-        .trim_start_matches(['-', '0', '.'])
-        .bytes()
-        .filter(u8::is_ascii_digit)
-        .count();
-    !matches!(node.logical, Some(LogicalType::Decimal { precision, .. }) if digits > precision as usize)
 }
 
 /// Returns the unscaled value of a number for the given scale, or `None` if it would have to be rounded.

@@ -6,15 +6,11 @@ use crate::json_text::Object;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum LogicalType {
-    Decimal {
-        precision: i32,
-        scale: i32,
-    },
+    Decimal { precision: i32, scale: i32 },
     BigDecimal,
     Duration,
     Date(DateType),
-    /// A time of day or a UUID, which has the JSON form of its underlying type.
-    Transparent,
+    Uuid,
 }
 
 impl LogicalType {
@@ -27,9 +23,9 @@ impl LogicalType {
             }
             ("big-decimal", Kind::Primitive(Primitive::Bytes)) => Some(Self::BigDecimal),
             ("duration", Kind::Fixed(12)) => Some(Self::Duration),
-            ("uuid", Kind::Primitive(Primitive::String) | Kind::Fixed(16))
-            | ("time-millis", Kind::Primitive(Primitive::Int))
-            | ("time-micros", Kind::Primitive(Primitive::Long)) => Some(Self::Transparent),
+            ("uuid", Kind::Primitive(Primitive::String) | Kind::Fixed(16)) => Some(Self::Uuid),
+            ("time-millis", Kind::Primitive(Primitive::Int)) => Some(Self::Date(DateType::Time(1_000_000))),
+            ("time-micros", Kind::Primitive(Primitive::Long)) => Some(Self::Date(DateType::Time(1000))),
             ("date", Kind::Primitive(Primitive::Int)) => Some(Self::Date(DateType::Date)),
             (name, Kind::Primitive(Primitive::Long)) => {
                 let local_name = name.strip_prefix("local-");

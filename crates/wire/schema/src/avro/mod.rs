@@ -49,7 +49,7 @@ impl AvroSchema {
     pub(crate) fn encode_avro_json(&self, json: &str) -> Result<EncodedPayload, String> {
         Ok(EncodedPayload {
             indexes: Vec::new(),
-            bytes: encoder::encode(self, json, &[Form::Specification])?,
+            bytes: encoder::encode(self, json, Form::Specification)?,
         })
     }
 }
@@ -94,7 +94,7 @@ impl Format for AvroSchema {
     fn encode(&self, json: &str, _message_name: Option<&str>) -> Result<EncodedPayload, String> {
         Ok(EncodedPayload {
             indexes: Vec::new(),
-            bytes: encoder::encode(self, json, &[Form::Printed, Form::NumericDecimals])?,
+            bytes: encoder::encode(self, json, Form::Printed)?,
         })
     }
 

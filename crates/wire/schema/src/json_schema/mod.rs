@@ -24,7 +24,7 @@ use self::graph::Graph;
 use crate::format::Format;
 use crate::json_text::Json;
 use crate::json_writer::check_decoded_size;
-use crate::limits::DEPTH_MAX;
+use crate::limits::{DEPTH_MAX, PAYLOAD_DEPTH_MAX};
 use crate::wire_format::Payload;
 use crate::{Budget, EncodedPayload, Incompatibility, ResolvedReference, SchemaError, Strictness};
 
@@ -88,6 +88,7 @@ impl Format for JsonSchema {
     fn encode(&self, json: &str, _message_name: Option<&str>) -> Result<EncodedPayload, String> {
         let bytes = json.as_bytes().trim_ascii();
         validation::validate(&self.graph, bytes)?;
+        Json::parse_payload(json, PAYLOAD_DEPTH_MAX)?;
         Ok(EncodedPayload {
             indexes: Vec::new(),
             bytes: bytes.to_vec(),

@@ -18,7 +18,7 @@ use crate::limits::JSON_BYTES_MAX;
 
 pub(super) fn decode_descriptor(bytes: &[u8]) -> Result<String, String> {
     let descriptor = built_in::TYPES.find_message("google.protobuf.FileDescriptorProto")?;
-    convert_to_text(&decode_message(descriptor, bytes, JSON_BYTES_MAX)?)
+    convert_to_text(&decode_message(descriptor, bytes, &mut 0, JSON_BYTES_MAX)?)
 }
 
 pub(super) fn convert_to_text(file: &DynamicMessage) -> Result<String, String> {

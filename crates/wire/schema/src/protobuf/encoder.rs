@@ -1,4 +1,4 @@
-//! Encodes JSON as a message. The input is the decoder's output, or follows Protobuf's JSON mapping.
+//! Encodes JSON as a message. The input follows Protobuf's JSON mapping, or spells out the fields of a well-known type.
 //!
 //! Equal input gives equal bytes, which partitioning and compaction need for keys. prost-reflect cannot do that,
 //! because it writes maps in a random order.
@@ -10,10 +10,11 @@ use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE_NO_PAD
 use prost::encoding::{WireType, encode_key, encode_varint};
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
 
-use super::built_in;
 use super::decoder::UNKNOWN_FIELDS_KEY;
 use super::linker::has_presence;
-use super::well_known::{has_special_form, parse_scaled, parse_string_form, select_field, well_known_name};
+use super::well_known::{
+    find_packed_type, has_special_form, parse_scaled, parse_string_form, select_field, well_known_name,
+};
 use crate::json_text::{Json, Object};
 use crate::limits::{MESSAGE_DEPTH_MAX, too_deep};
 
@@ -59,11 +60,7 @@ fn pack_any(
     depth: usize,
 ) -> Result<Vec<(&'static str, Json)>, String> {
     let url = members.get("@type").and_then(Json::as_str).unwrap_or_default();
-    let name = url.rsplit('/').next().unwrap_or(url);
-    let descriptor = any
-        .parent_pool()
-        .get_message_by_name(name)
-        .map_or_else(|| built_in::TYPES.find_message(name), Ok)?;
+    let descriptor = find_packed_type(any, url)?;
     let mut members = list_members(members);
     members.retain(|(name, _)| *name != "@type");
     let bytes = match members.as_slice() {
@@ -90,8 +87,8 @@ fn encode_fields(descriptor: &MessageDescriptor, members: Vec<(&str, &Json)>, de
             ));
         }
         let field = descriptor
-            .get_field_by_name(name)
-            .or_else(|| descriptor.get_field_by_json_name(name));
+            .get_field_by_json_name(name)
+            .or_else(|| descriptor.get_field_by_name(name));
         let field = field.ok_or_else(|| format!("{message} has no field '{name:.100}'"))?;
         if *json == Json::Null && (field.cardinality() == Cardinality::Repeated || !can_be_null(&field.kind())) {
             continue;

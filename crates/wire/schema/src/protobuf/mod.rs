@@ -35,7 +35,9 @@ use crate::format::Format;
 use crate::json_text::Json;
 use crate::limits::PAYLOAD_DEPTH_MAX;
 use crate::wire_format::Payload;
-use crate::{Budget, EncodedPayload, Incompatibility, JsonWriter, ResolvedReference, SchemaError, Strictness};
+use crate::{Budget, EncodedPayload, Incompatibility, ResolvedReference, SchemaError, Strictness};
+
+pub use self::model::to_camel_case;
 
 pub(crate) struct ProtobufSchema {
     file: File,
@@ -149,12 +151,7 @@ impl Format for ProtobufSchema {
 
     fn decode(&self, payload: Payload<'_>, bytes_max: usize) -> Result<Vec<u8>, String> {
         let (_, descriptor) = self.link_message(&self.select_message(payload)?.full_name)?;
-        let mut writer = JsonWriter::new(bytes_max);
-        decoder::write_message(
-            &mut writer,
-            &decoder::decode_message(descriptor, payload.bytes, bytes_max)?,
-        )?;
-        Ok(writer.into_bytes())
+        decoder::print_message(descriptor, payload.bytes, bytes_max)
     }
 
     fn encode(&self, json: &str, message_name: Option<&str>) -> Result<EncodedPayload, String> {
@@ -165,10 +162,7 @@ impl Format for ProtobufSchema {
             .trim_start_matches('.');
         let indexes = find_indexes(&self.main_file().body, name);
         let indexes = indexes.ok_or_else(|| format!("the schema has no message with the full name '{name}'"))?;
-        let (json, rest) = Json::parse_prefix(json, PAYLOAD_DEPTH_MAX).map_err(|error| error.to_string())?;
-        if !rest.is_empty() {
-            return Err("invalid JSON: there is text after the value".to_owned());
-        }
+        let json = Json::parse_payload(json, PAYLOAD_DEPTH_MAX)?;
         let (linked, descriptor) = self.link_message(name)?;
         let bytes = encoder::encode_message(&descriptor, &json)?;
         linked.validate_message(&descriptor, &bytes)?;

@@ -2,28 +2,58 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use prost_reflect::{DynamicMessage, MessageDescriptor, ReflectMessage};
+use prost_reflect::{DynamicMessage, MessageDescriptor, ReflectMessage, Value};
 
+use super::built_in;
+use super::model::to_camel_case;
 use crate::decimal::{format_decimal, parse_decimal};
 use crate::json_text::Json;
 
-/// Returns the text of a valid `Timestamp`, or of a `Decimal` within the limits.
+/// Returns the string form of a message, or `None` if its type has none or the form cannot represent its fields.
 pub(super) fn format_as_string(message: &DynamicMessage) -> Option<String> {
     let field = |name| message.get_field_by_name(name);
+    let seconds_and_nanos = || {
+        let nanos = field("nanos")?
+            .as_i32()
+            .filter(|nanos| nanos.unsigned_abs() < NANOS_PER_SECOND as u32)?;
+        Some((field("seconds")?.as_i64()?, nanos))
+    };
     match message.descriptor().full_name() {
         "google.protobuf.Timestamp" => {
-            let nanos = field("nanos")?
-                .as_i32()
-                .filter(|nanos| (0..NANOS_PER_SECOND).contains(nanos))?;
-            let elapsed = jiff::SignedDuration::new(field("seconds")?.as_i64()?, nanos);
-            Some(format!(
-                "{}Z",
-                EPOCH.checked_add(elapsed).ok().filter(|time| time.year() > 0)?
-            ))
+            let (seconds, nanos) = seconds_and_nanos().filter(|(_, nanos)| *nanos >= 0)?;
+            let time = EPOCH.checked_add(jiff::SignedDuration::from_secs(seconds)).ok()?;
+            (time.year() > 0).then(|| format!("{time}{}Z", format_fraction(nanos)))
+        }
+        "google.protobuf.Duration" => {
+            let (seconds, nanos) = seconds_and_nanos()?;
+            let sign = if seconds < 0 || nanos < 0 { "-" } else { "" };
+            let has_one_sign = seconds.signum() * i64::from(nanos.signum()) >= 0;
+            has_one_sign.then(|| format!("{sign}{}{}s", seconds.unsigned_abs(), format_fraction(nanos)))
+        }
+        "google.protobuf.FieldMask" => {
+            let convert = |path: &Value| {
+                let path = path.as_str().filter(|path| !path.is_empty() && !path.contains(','))?;
+                Some(to_camel_case(path)).filter(|converted| to_snake_case(converted) == path)
+            };
+            let paths: Option<Vec<String>> = field("paths")?.as_list()?.iter().map(convert).collect();
+            Some(paths?.join(","))
         }
         "confluent.type.Decimal" => format_decimal(field("value")?.as_bytes()?, field("scale")?.as_i32()?.into()),
         _ => None,
     }
+}
+
+/// Formats the fraction of a second with 0, 3, 6 or 9 digits.
+fn format_fraction(nanos: i32) -> String {
+    let digits = format!(".{:09}", nanos.unsigned_abs());
+    digits.trim_end_matches("000").trim_end_matches('.').to_owned()
+}
+
+/// Returns the type that the URL of an `Any` names.
+pub(super) fn find_packed_type(any: &MessageDescriptor, url: &str) -> Result<MessageDescriptor, String> {
+    let name = url.rsplit('/').next().unwrap_or(url);
+    let declared = any.parent_pool().get_message_by_name(name);
+    declared.map_or_else(|| built_in::TYPES.find_message(name), Ok)
 }
 
 /// Returns whether a type represents arbitrary JSON.
@@ -115,8 +145,11 @@ pub(super) fn well_known_name(descriptor: &MessageDescriptor) -> &str {
         .unwrap_or_default()
 }
 
-fn is_wrapper(descriptor: &MessageDescriptor) -> bool {
-    well_known_name(descriptor).ends_with("Value") && descriptor.get_field_by_name("value").is_some()
+pub(super) fn is_wrapper(descriptor: &MessageDescriptor) -> bool {
+    well_known_name(descriptor).ends_with("Value")
+        && descriptor
+            .get_field_by_name("value")
+            .is_some_and(|field| !field.is_list() && field.kind().as_message().is_none())
 }
 
 fn to_snake_case(name: &str) -> String {

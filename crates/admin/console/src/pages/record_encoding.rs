@@ -1,0 +1,128 @@
+//! Converts the key or value of a form to bytes, by the rules of `klamm produce`.
+
+use klamm_metadata::TopicImage;
+use klamm_record_text::{TopicSchema, write_compact_json};
+use klamm_registry_client::{ErrorKind, PayloadEncoder, RecordPart};
+use serde::de::IgnoredAny;
+
+use super::message;
+use crate::cluster::Cluster;
+use crate::cluster::schemas::query;
+use crate::failure::Failure;
+use crate::visitor::Visitor;
+
+/// The inputs for the key or for the value.
+#[derive(PartialEq, Eq)]
+pub(super) struct PartInput<'a> {
+    pub(super) text: Option<String>,
+    pub(super) format: &'a str,
+    pub(super) subject: &'a str,
+    pub(super) message_name: &'a str,
+}
+
+pub(super) struct PartEncoder<'a> {
+    pub(super) cluster: &'a Cluster,
+    pub(super) visitor: &'a Visitor,
+    pub(super) topic: &'a TopicImage,
+    pub(super) part: RecordPart,
+}
+
+impl PartEncoder<'_> {
+    /// Returns the bytes, and whether they start with a schema ID. The topic's own subject applies unless the user has selected a
+    /// format or another subject. A subject that `is_inherited` from a message in another topic is no selection.
+    pub(super) async fn encode(
+        &self,
+        text: String,
+        input: &PartInput<'_>,
+        is_inherited: bool,
+    ) -> Result<(Vec<u8>, bool), Failure> {
+        let Self { part, .. } = *self;
+        let PartInput { format, subject, .. } = *input;
+        if !format.is_empty() && !subject.is_empty() {
+            return Err(Failure::invalid(format!(
+                "The {part} has both a format and a subject. Select the format auto, or clear the subject."
+            )));
+        }
+        let own_subject = part.subject(&self.topic.name);
+        let is_own = format.is_empty() && (subject.is_empty() || is_inherited || subject == own_subject);
+        let own = if is_own { self.find_topic_schema().await? } else { None };
+        let (encoder, subject) = match own {
+            Some(TopicSchema(Ok(encoder))) => (encoder, own_subject.as_str()),
+            Some(TopicSchema(Err(reason))) if subject != own_subject || part == RecordPart::Key => {
+                return Err(Failure::invalid(format!(
+                    "The topic has a {part} schema, but {reason}. Enter a subject or a schema ID, or select the format text."
+                )));
+            }
+            _ if subject.is_empty() => {
+                let encoded = message::parse_format(format)?.encode(&text);
+                let explain = |reason| Failure::invalid(format!("Cannot encode the {part} as {format}: {reason}."));
+                return Ok((encoded.map_err(explain)?, false));
+            }
+            _ => (self.load(subject).await?, subject),
+        };
+        let message_name = Some(input.message_name.to_owned()).filter(|name| !name.is_empty());
+        let threads = &self.cluster.io.disk_threads;
+        let encoded = threads.compute(move || encoder.encode(&text, message_name.as_deref()));
+        let action = format!("encode the {part} with subject {subject}");
+        Ok((query(self.visitor, &action, encoded).await?, true))
+    }
+
+    async fn find_topic_schema(&self) -> Result<Option<TopicSchema>, Failure> {
+        let Self {
+            cluster,
+            visitor,
+            topic,
+            part,
+        } = *self;
+        let Ok(client) = cluster.registry_client(visitor) else {
+            return Ok(None);
+        };
+        let found = query(
+            visitor,
+            "find the topic's schema",
+            TopicSchema::find(&client, &topic.name, part),
+        )
+        .await?;
+        match found {
+            Some(schema) if part == RecordPart::Key => {
+                let sample = cluster.sample(topic).await?;
+                let followed = schema.follow_keys(&client, &topic.name, &sample);
+                query(visitor, "load the schema of the topic's keys", followed)
+                    .await
+                    .map(Some)
+            }
+            found => Ok(found),
+        }
+    }
+
+    /// Loads the latest version of a subject, or else a version of the topic's subject by its schema ID.
+    async fn load(&self, name: &str) -> Result<PayloadEncoder, Failure> {
+        let own_subject = self.part.subject(&self.topic.name);
+        if self.cluster.guards_subjects() {
+            self.visitor.require_subject(name)?;
+        }
+        let client = self.cluster.registry_client(self.visitor)?;
+        let loading = async {
+            match (PayloadEncoder::for_latest(&client, name).await, name.parse()) {
+                (Ok(Some(encoder)), _) => Ok(Some(encoder)),
+                (Err(error), Err(_)) => Err(error),
+                (Err(error), _) if error.kind() != ErrorKind::Denied => Err(error),
+                (_, Ok(id)) => PayloadEncoder::for_id(&client, id, &own_subject).await.map(Some),
+                (Ok(None), Err(_)) => Ok(None),
+            }
+        };
+        let action = format!("encode the {} with subject {name}", self.part);
+        let found = query(self.visitor, &action, Box::pin(loading)).await?;
+        found.ok_or_else(|| Failure::invalid(format!("Cannot {action}: the subject does not exist.")))
+    }
+}
+
+/// Removes the whitespace from valid JSON that has several lines. Any other text is unchanged.
+pub(super) fn unindent(text: String) -> String {
+    if !text.contains('\n') || serde_json::from_str::<IgnoredAny>(&text).is_err() {
+        return text;
+    }
+    let mut json = Vec::new();
+    write_compact_json(text.as_bytes(), &mut json);
+    String::from_utf8(json).unwrap_or(text)
+}

@@ -1,0 +1,156 @@
+//! Tests that a key keeps its bytes and its partition, and that an old value never overwrites a newer one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use klamm_record_text::KeyHash;
+use klamm_testkit::combined_output;
+
+use super::{RegistryNode, check, check_failure, execute, keyed_lines, read_records, send, start_node, write_file};
+
+#[test]
+fn new_records_follow_the_partitioner_of_their_topic() {
+    let node = start_node("");
+    node.run("topic create dlq -p 3");
+    send(&node, "produce dlq --json", &hashed_lines(KeyHash::Crc32, 3));
+    for hash in KeyHash::ALL {
+        let topic = hash.name();
+        node.run(&format!("topic create {topic} {topic}-copy -p 12"));
+        send(&node, &format!("produce {topic} --json"), &hashed_lines(hash, 12));
+        node.run(&format!("copy dlq {topic} --repartition"));
+        send(
+            &node,
+            &format!("produce {topic} --key-separator :"),
+            &keyed_lines(0..50),
+        );
+        node.run(&format!("copy {topic} {topic}-copy"));
+        for topic in [topic, &format!("{topic}-copy")] {
+            for (key, partitions) in partitions_by_key(&node, topic) {
+                assert_eq!(partitions, [hash.partition(key.as_bytes(), 12)].into(), "{topic} {key}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_topic_without_one_partitioner_needs_the_option() {
+    let node = start_node("");
+    node.run("topic create t -p 4");
+    send(&node, "produce t --key-separator :", &keyed_lines(0..50));
+    node.run("topic alter t -p 1000");
+    check_failure(&node, "produce t --key new", "a", "pass --partitioner");
+    for (key, option) in [("a", "--partitioner crc32"), ("b", "-X partitioner=consistent_random")] {
+        send(&node, &format!("produce t --key {key} {option}"), "v");
+        let partition = KeyHash::Crc32.partition(key.as_bytes(), 1000);
+        check(
+            &node,
+            &format!("consume t -e --key {key} --template {{partition}}"),
+            &partition.to_string(),
+        );
+    }
+}
+
+#[test]
+fn a_tombstone_goes_to_every_partition_that_has_its_key() {
+    let node = start_node("");
+    node.run("topic create t -p 12");
+    send(&node, "produce t --json", &hashed_lines(KeyHash::Crc32, 12));
+    send(&node, "produce t --json", &hashed_lines(KeyHash::Fnv1a, 12));
+    for key in 0..6 {
+        node.run(&format!("produce t --key k{key} --tombstone"));
+    }
+    let last_values = BTreeMap::from_iter(read_records(&node, "t").into_iter().map(|record| {
+        (
+            (record["key"].as_str().unwrap().to_owned(), record["partition"].as_i64()),
+            record["value"].is_null(),
+        )
+    }));
+    for ((key, _), is_deleted) in last_values {
+        assert_eq!(is_deleted, key[1..].parse::<u32>().unwrap() < 6, "{key}");
+    }
+    check_failure(
+        &node,
+        "produce t --key absent --tombstone",
+        "",
+        "No record has the key absent",
+    );
+    send(&node, "produce t --key 42 --partition 0", "text");
+    send(&node, "produce t --key 42 --key-format int32 --partition 0", "number");
+    check_failure(&node, "produce t --key 42 --tombstone", "", "--key-format");
+    node.run("produce t --key 42 --key-format int32 --tombstone");
+    check(&node, "consume t -e --key 0x0000002a", "number null");
+}
+
+#[test]
+fn a_key_keeps_the_schema_version_that_wrote_it() {
+    let node = start_node("");
+    let [first, second] = ["first", "second"].map(|doc| {
+        let schema = format!(r#"{{"type":"record","name":"K","doc":"{doc}","fields":[{{"name":"id","type":"int"}}]}}"#);
+        write_file(&node, &format!("{doc}.avsc"), &schema)
+    });
+    let produce = r#"produce t --key {"id":1}"#;
+    send(&node, &format!("{produce} --key-schema {first}"), "a");
+    node.run(&format!("schema create t-key {second}"));
+    send(&node, produce, "b");
+    send(&node, &format!("{produce} --key-schema latest"), "c");
+    check_failure(&node, produce, "d", "its keys have schema ID 1 and schema ID 2");
+    node.run(&format!("{produce} --tombstone"));
+    check(
+        &node,
+        "consume t -e --key-format hex --key-separator =",
+        "000000000102=a 000000000102=b 000000000202=c 000000000102=null 000000000202=null",
+    );
+}
+
+#[test]
+fn a_segment_overwrites_no_newer_value_of_a_compacted_topic() {
+    let node = start_node("");
+    node.run("topic create old t tied -c cleanup.policy=compact");
+    let line = |timestamp, key, value| format!("{{\"timestamp\":{timestamp},\"key\":\"{key}\",\"value\":{value}}}\n");
+    let old = [
+        line(5, "balance", "100"),
+        line(5, "gone", "1"),
+        line(5, "lost", "1"),
+        line(6, "lost", "2"),
+    ];
+    send(&node, "produce old --json", &old.concat());
+    send(
+        &node,
+        "produce t --json",
+        &[line(1, "lost", "0"), line(9, "balance", "250"), line(9, "gone", "null")].concat(),
+    );
+    let segment = node.node().data.join("old-0/00000000000000000000.log");
+    let replay = |topic: &str| format!("produce {topic} --from-segment {}", segment.display());
+    for expected in ["Skipped 3 records", "Skipped 4 records"] {
+        let printed = combined_output(&execute(&node, &replay("t"), ""), true);
+        assert!(printed.contains(expected), "{printed}");
+        check(
+            &node,
+            "consume t -e --key-separator =",
+            "lost=0 balance=250 gone=null lost=2",
+        );
+    }
+    send(&node, "produce tied --json", &line(5, "balance", "250"));
+    check_failure(&node, &replay("tied"), "", "--undated omit");
+    node.run(&format!("{} --undated omit", replay("tied")));
+    check(&node, "consume tied -e --key balance", "250");
+}
+
+/// Returns 50 records in the partitions that a client with this hash would choose.
+fn hashed_lines(hash: KeyHash, partition_count: usize) -> String {
+    let line = |number| {
+        let key = format!("k{number}");
+        let partition = hash.partition(key.as_bytes(), partition_count);
+        format!("{{\"partition\":{partition},\"key\":\"{key}\",\"value\":\"v\"}}\n")
+    };
+    (0..50).map(line).collect()
+}
+
+fn partitions_by_key(node: &RegistryNode, topic: &str) -> BTreeMap<String, BTreeSet<i32>> {
+    let mut found = BTreeMap::<String, BTreeSet<i32>>::new();
+    for record in read_records(node, topic) {
+        let partitions = found.entry(record["key"].as_str().unwrap().to_owned()).or_default();
+        partitions.insert(record["partition"].as_i64().unwrap() as i32);
+    }
+    assert_eq!(found.len(), 50);
+    found
+}
