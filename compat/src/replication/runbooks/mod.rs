@@ -26,6 +26,7 @@ const RUNBOOKS: &[(&str, Runbook)] = &[
     ("lost-quorum", lost_quorum::run),
 ];
 const PAGE: &str = "disaster-recovery.md";
+const REFERENCE: &str = "../reference/remote.md";
 
 pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
     let store = S3Server::start(context.directory)?;
@@ -74,7 +75,7 @@ fn lost_cluster(site: &mut Site<'_>) -> Result<()> {
     for line in commands(PAGE, "Lost cluster")? {
         site.operator.run_with_kills(&line)?;
     }
-    for line in commands(PAGE, "Deleting the objects of a destroyed cluster")? {
+    for line in commands(REFERENCE, "Deleting the objects of a destroyed cluster")? {
         for id in &old_ids {
             site.operator.set("OLD_ID", id);
             // The test does not wait for a day.

@@ -36,6 +36,7 @@ impl Operator {
         let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
         Ok(Program::new(program, &arguments)
             .directory(&self.directory)
+            .variable(ADDRESS_VARIABLE, &self.variables["BROKERS"])
             .timeout(TIMEOUT)
             .run_checked()?
             .stdout)
@@ -54,6 +55,7 @@ impl Operator {
             command
                 .args(&arguments)
                 .current_dir(&self.directory)
+                .env(ADDRESS_VARIABLE, &self.variables["BROKERS"])
                 .stdout(log.try_clone()?)
                 .stderr(log);
             let mut process = Process::spawn(&mut command)?;
@@ -105,4 +107,6 @@ pub(super) fn commands(page: &str, heading: &str) -> Result<Vec<String>> {
     Ok(commands)
 }
 
+/// Stands in for the profile that the runbooks assume.
+const ADDRESS_VARIABLE: &str = "KLAMM_BOOTSTRAP_SERVER";
 const TIMEOUT: Duration = Duration::from_secs(180);

@@ -9,6 +9,7 @@ use super::faulty_cluster::FaultyCluster;
 use super::shell::RunningCommand;
 
 pub(super) const DOCUMENT: &str = "docs/operating/disk-failures.md";
+pub(super) const REFERENCE: &str = "docs/reference/disks.md";
 
 #[test]
 fn the_runbook_for_a_failed_disk_replaces_its_replicas_and_its_voter() {
@@ -48,7 +49,8 @@ fn the_runbooks_for_a_missing_or_unreadable_log_copy_it_again() {
     cluster.operator.run_step(&healthy);
     cluster.operator.run(compare);
 
-    let [cause, describe, remove, healthy] = cluster.steps("A partition is offline on a healthy disk");
+    cluster.operator.document = REFERENCE;
+    let [cause, describe, remove, healthy] = cluster.steps("Replacing an offline replica");
     cluster.operator.set("DATA", "data-3");
     cluster.stop(3);
     cluster.operator.run(MAKE_UNREADABLE);

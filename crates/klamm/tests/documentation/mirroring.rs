@@ -3,6 +3,7 @@
 use super::operator::Operator;
 
 pub(super) const DOCUMENT: &str = "docs/operating/mirroring.md";
+pub(super) const REFERENCE: &str = "docs/reference/mirroring.md";
 
 #[test]
 fn the_mirroring_runbooks_migrate_and_fail_over() {
@@ -13,6 +14,7 @@ fn the_mirroring_runbooks_migrate_and_fail_over() {
     for step in first_wave {
         operator.run_step(step);
     }
+    operator.document = REFERENCE;
     operator.follow("Changing a mirror");
     operator.follow("Cancelling a promotion");
     operator.run("klamm mirror pause main --bootstrap-server $BROKERS");
@@ -23,6 +25,7 @@ fn the_mirroring_runbooks_migrate_and_fail_over() {
     operator.follow("Gaps");
     operator.run("klamm mirror status main --bootstrap-server $BROKERS --wait");
     operator.stop_node();
+    operator.document = DOCUMENT;
     operator.follow("Disaster recovery runbook");
     operator.run_step(deletion);
 }

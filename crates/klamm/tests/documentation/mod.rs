@@ -30,11 +30,14 @@ const SEPARATELY_TESTED: &[&str] = &[
     backup::DOCUMENT,
     balancing::DOCUMENT,
     disk_failures::DOCUMENT,
+    disk_failures::REFERENCE,
     failover::DOCUMENT,
     mirroring::DOCUMENT,
+    mirroring::REFERENCE,
     recipe::DOCUMENT,
     recovery::DOCUMENT,
     recovery::QUORUM_DOCUMENT,
+    recovery::REFERENCE,
 ];
 
 fn root() -> PathBuf {

@@ -10,7 +10,7 @@ use super::extraction::{Block, Document};
 use super::shell::{Outcome, RunningCommand, Sandbox};
 
 pub(super) struct Operator {
-    document: &'static str,
+    pub(super) document: &'static str,
     nodes: Vec<RunningCommand>,
     pub(super) sandbox: Sandbox,
     pub(super) variables: BTreeMap<String, String>,

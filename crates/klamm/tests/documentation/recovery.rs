@@ -8,6 +8,8 @@ use crate::console::eventually;
 pub(super) const DOCUMENT: &str = "docs/operating/disaster-recovery.md";
 /// The document whose commands need several nodes, so that only the compatibility case runs them.
 pub(super) const QUORUM_DOCUMENT: &str = "docs/operating/quorum-recovery.md";
+/// The document that has the cleanup after a lost cluster.
+pub(super) const REFERENCE: &str = "docs/reference/remote.md";
 
 #[test]
 fn the_runbook_for_a_lost_disk_restores_the_uploaded_records() {
@@ -33,6 +35,7 @@ fn the_runbook_for_a_lost_cluster_restores_the_uploaded_records() {
     operator.start_cluster();
     operator.follow("Lost cluster");
     operator.run("ls bucket/orders-$OLD_ID/*/*");
+    operator.document = REFERENCE;
     operator.follow("Deleting the objects of a destroyed cluster");
     operator.run("! ls bucket/orders-$OLD_ID/*/*");
     check_records(&mut operator, "orders");

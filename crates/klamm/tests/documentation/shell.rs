@@ -169,13 +169,16 @@ impl Sandbox {
         for (name, _) in std::env::vars().filter(|(name, _)| is_cargo_package_variable(name)) {
             command.env_remove(name);
         }
+        // This address stands in for the profile that the documents assume.
+        let brokers = variables.get("BROKERS").cloned();
+        let brokers = brokers.unwrap_or_else(|| self.adapt("localhost:9092"));
         command
             .args(["-c", &format!("exec 2>&1\n{line}")])
             .current_dir(self.dir.path())
             .envs(variables)
             .env("PATH", format!("{}:{path}", self.path("path").display()))
             .env("KLAMM_CONFIG_DIR", self.path("profiles"))
-            .env("KLAMM_BOOTSTRAP_SERVER", self.adapt("localhost:9092"))
+            .env("KLAMM_BOOTSTRAP_SERVER", brokers)
             .env("KLAMM_BIN", env!("CARGO_BIN_EXE_klamm"))
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
