@@ -193,7 +193,7 @@ mod tests {
                 br#"{"transactionalId": "t"}"#
             );
             time::sleep(Duration::from_millis(200)).await;
-            assert_eq!(decoder.decode(&key).await, Err(TIME_IS_UP.to_owned()));
+            assert_eq!(decoder.decode(&key).await.unwrap_err(), TIME_IS_UP);
         });
     }
 }

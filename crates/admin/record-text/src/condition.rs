@@ -1,15 +1,18 @@
 //! Conditions on the fields of a record, such as `value.lines[*].price >= 10 and header.source = shop`.
 //!
 //! A missing field counts as `null`. An operand without quotes is compared as a number if it is one, and otherwise as text.
-//! In data with a schema, a date is compared as an instant.
+//! In data with a schema, dates, times of day and durations are compared by their values.
 
+use std::borrow::Cow;
+use std::cell::Cell;
 use std::cmp::Ordering;
 
 use klamm_registry_client::RecordPart;
-use klamm_schema::{SchemaType, parse_date_nanos, to_camel_case};
+use klamm_schema::FieldPath;
 
 use crate::filter::binary_forms;
 use crate::json_text::{compare_numbers, elements, members, split_value, unquote};
+use crate::time_value::{self, TimeValue};
 use crate::{Field, RecordView};
 
 #[derive(Debug)]
@@ -19,8 +22,8 @@ pub(crate) struct Condition {
     operator: Operator,
     operand: String,
     is_quoted: bool,
-    /// The operand in nanoseconds since 1970, if it is a date.
-    date_nanos: Option<i128>,
+    /// The operand, if it is a time.
+    time: Option<TimeValue>,
     /// The binary data that equals the operand.
     binary_forms: Vec<Vec<u8>>,
 }
@@ -34,10 +37,9 @@ enum Source {
     Timestamp,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum Step {
-    /// A name, and the name that Protobuf's JSON has for such a field.
-    Member(String, String),
+    Member(String),
     Index(usize),
     AnyElement,
 }
@@ -51,13 +53,6 @@ enum Operator {
     Greater,
     AtLeast,
     Contains,
-}
-
-impl Step {
-    fn member(name: String) -> Self {
-        let json_name = to_camel_case(&name);
-        Self::Member(name, json_name)
-    }
 }
 
 impl Condition {
@@ -117,8 +112,8 @@ impl Condition {
         let (mut operand, after) = split_word(rest, "").ok_or(if is_quoted { "a closing quote" } else { "a value" })?;
         let is_ordered = !matches!(operator, Operator::Equal | Operator::NotEqual | Operator::Contains);
         let needs_number = !matches!(source, Source::Part(_) | Source::Header(_));
-        let date_nanos = parse_date_nanos(&operand).filter(|_| operator != Operator::Contains);
-        if let Some(nanos) = date_nanos.filter(|_| source == Source::Timestamp) {
+        let time = TimeValue::parse(&operand).filter(|_| operator != Operator::Contains);
+        if let Some(TimeValue::Instant(nanos)) = time.filter(|_| source == Source::Timestamp) {
             operand = (nanos / 1_000_000).to_string();
             is_quoted = false;
         }
@@ -130,7 +125,7 @@ impl Condition {
             });
         }
         // `> 1,000` would otherwise silently compare text.
-        if is_ordered && !is_quoted && !is_number(&operand) && date_nanos.is_none() {
+        if is_ordered && !is_quoted && !is_number(&operand) && time.is_none() {
             return Err("a number such as 1000.5, a date, or text in quotes,");
         }
         *rest = after.trim_start();
@@ -149,7 +144,7 @@ impl Condition {
             path,
             operator,
             is_quoted,
-            date_nanos,
+            time,
         })
     }
 
@@ -163,8 +158,8 @@ impl Condition {
             Source::Part(part) => self.matches_field(record.field(*part)),
             Source::Header(name) => {
                 let mut headers = record.headers.iter().filter(|header| header.key == name.as_bytes());
-                self.matches_bytes(headers.next().and_then(|header| header.value), false)
-                    || headers.any(|header| self.matches_bytes(header.value, false))
+                self.matches_bytes(headers.next().and_then(|header| header.value), &[])
+                    || headers.any(|header| self.matches_bytes(header.value, &[]))
             }
             Source::Partition => matches_number(record.partition.into()),
             Source::Offset => matches_number(record.offset),
@@ -173,64 +168,98 @@ impl Condition {
         is_found != (self.operator == Operator::NotEqual)
     }
 
-    /// Fails if the schema has a number or a boolean where the operand is neither.
+    /// Fails if the schema has a number, a boolean or a time where the operand is something else.
     pub(crate) fn check_type(&self, record: &RecordView<'_>) -> Result<(), String> {
         let Source::Part(part) = self.source else { return Ok(()) };
-        let field = record.field(part);
-        let has_fixed_types = field
-            .decoded
-            .as_ref()
-            .is_some_and(|decoded| decoded.has_fixed_types && !decoded.is_raw);
-        let fits_any_type =
-            self.operator == Operator::Contains || self.operand == "null" || !self.binary_forms.is_empty();
-        if !has_fixed_types || fits_any_type {
+        if self.operator == Operator::Contains || self.operand == "null" || !self.binary_forms.is_empty() {
             return Ok(());
         }
-        let has =
-            |content, test: &dyn Fn(&str) -> bool| any_in(content, &self.path, false, &|json| json.is_some_and(test));
-        let operand = &self.operand;
-        let expected = if has(field.content(), &is_boolean) && !is_boolean(operand) {
-            "true or false"
-        } else if operand.parse::<f64>().is_ok() || !has(field.content(), &is_number) {
-            return Ok(());
-        } else if !has(field.dated_content(), &|json| json.starts_with('"')) {
-            "a number"
-        } else if self.date_nanos.is_none() && operand.parse::<jiff::civil::Time>().is_err() {
-            "a date, such as 2027-01-03 or 2027-01-03T08:00+01:00"
-        } else {
-            return Ok(());
+        let field = record.field(part);
+        let expected = match self.find_protobuf_field(field) {
+            Some(found) => self.check_protobuf_type(&found),
+            None => self.check_avro_type(field),
         };
-        Err(format!(
-            "The filter cannot match: it compares a field of the {part} with {operand:?}. The schema requires {expected}."
-        ))
+        let operand = &self.operand;
+        expected.map_or(Ok(()), |expected| {
+            Err(format!(
+                "The filter cannot match: it compares a field of the {part} with {operand:?}. The schema requires {expected}."
+            ))
+        })
+    }
+
+    /// Returns the expected kind of operand, unless the operand has it.
+    fn check_protobuf_type(&self, found: &FieldPath) -> Option<&'static str> {
+        let (type_name, depth) = found.time_type?;
+        let expected = if type_name == "Duration" {
+            time_value::DURATION
+        } else {
+            time_value::DATE
+        };
+        if depth < found.names.len() {
+            return Some("a comparison of the whole duration or timestamp, such as > 1.5s or > 2027-01-03");
+        }
+        (self.time.map(TimeValue::describe_kind) != Some(expected)).then_some(expected)
+    }
+
+    /// Like [`Self::check_protobuf_type`].
+    fn check_avro_type(&self, field: &Field<'_>) -> Option<&'static str> {
+        let schema = field.decoded.as_ref()?.decoder.as_ref()?.schema();
+        if !schema.has_fixed_types() || schema.is_raw_bytes() {
+            return None;
+        }
+        let has = |content, test: &dyn Fn(&str) -> bool| any_in(content, &self.path, &|json| json.is_some_and(test));
+        if has(field.content(), &is_boolean) && !is_boolean(&self.operand) {
+            return Some("true or false");
+        }
+        if self.operand.parse::<f64>().is_ok() || !has(field.content(), &is_number) {
+            return None;
+        }
+        let kind_of = |json: &str| TimeValue::parse(&unquote(json)).map(TimeValue::describe_kind);
+        let expected = Cell::new(has(field.dated_content(), &|json| json.starts_with('"')).then_some(time_value::DATE));
+        has(field.dated_content(), &|json| {
+            kind_of(json).inspect(|kind| expected.set(Some(kind))).is_some()
+        });
+        let expected = expected.get().unwrap_or("a number");
+        (self.time.map(TimeValue::describe_kind) != Some(expected)).then_some(expected)
+    }
+
+    fn find_protobuf_field(&self, field: &Field<'_>) -> Option<FieldPath> {
+        let decoded = field.decoded.as_ref()?;
+        let message = decoded.schema.as_ref()?.message.as_ref()?;
+        let names = self.path.iter().filter_map(|step| match step {
+            Step::Member(name) => Some(name.as_str()),
+            _ => None,
+        });
+        decoded
+            .decoder
+            .as_ref()?
+            .schema()
+            .find_field(message, &Vec::from_iter(names))
     }
 
     fn matches_field(&self, field: &Field<'_>) -> bool {
+        let mut path = Cow::Borrowed(&self.path[..]);
+        if let Some(found) = self.find_protobuf_field(field) {
+            let members = path.to_mut().iter_mut().filter(|step| matches!(step, Step::Member(_)));
+            members
+                .zip(found.names)
+                .for_each(|(step, name)| *step = Step::Member(name));
+        }
         let has_schema = field.decoded.as_ref().is_some_and(|decoded| decoded.schema.is_some());
-        let is_protobuf = field
-            .decoded
-            .as_ref()
-            .is_some_and(|decoded| decoded.format == SchemaType::Protobuf.title());
-        let Some(operand) = self.date_nanos.filter(|_| has_schema) else {
-            return self.matches_bytes(field.content(), is_protobuf)
-                || field
-                    .dated_content()
-                    .is_some_and(|dated| self.matches_bytes(Some(dated), false));
+        let Some(operand) = self.time.filter(|_| has_schema) else {
+            let dated = field.dated_content();
+            return self.matches_bytes(field.content(), &path) || dated.is_some() && self.matches_bytes(dated, &path);
         };
-        any_in(
-            field.dated_content().or(field.content()),
-            &self.path,
-            is_protobuf,
-            &|json| match json.and_then(|json| parse_date_nanos(&unquote(json))) {
-                Some(nanos) => self.accepts(nanos.cmp(&operand)),
+        let compare =
+            |json: Option<&str>| match json.and_then(|json| TimeValue::parse(&unquote(json))?.compare(operand)) {
+                Some(order) => self.accepts(order),
                 None => !json.is_some_and(is_number) && self.compare(json),
-            },
-        )
+            };
+        any_in(field.dated_content().or(field.content()), &path, &compare)
     }
 
-    fn matches_bytes(&self, bytes: Option<&[u8]>, is_protobuf: bool) -> bool {
-        self.binary_forms.iter().any(|form| Some(&form[..]) == bytes)
-            || any_in(bytes, &self.path, is_protobuf, &|json| self.compare(json))
+    fn matches_bytes(&self, bytes: Option<&[u8]>, path: &[Step]) -> bool {
+        self.binary_forms.iter().any(|form| Some(&form[..]) == bytes) || any_in(bytes, path, &|json| self.compare(json))
     }
 
     /// Compares a field with the operand. `!=` tests equality here, because it applies to all elements of an array together.
@@ -262,23 +291,20 @@ impl Condition {
 }
 
 /// Returns whether a value at `path` passes `test`, which receives `None` for a missing field.
-fn any_in(bytes: Option<&[u8]>, path: &[Step], is_protobuf: bool, test: &dyn Fn(Option<&str>) -> bool) -> bool {
-    any_at(bytes.map(String::from_utf8_lossy).as_deref(), path, is_protobuf, test)
+fn any_in(bytes: Option<&[u8]>, path: &[Step], test: &dyn Fn(Option<&str>) -> bool) -> bool {
+    any_at(bytes.map(String::from_utf8_lossy).as_deref(), path, test)
 }
 
-fn any_at(json: Option<&str>, path: &[Step], is_protobuf: bool, test: &dyn Fn(Option<&str>) -> bool) -> bool {
+fn any_at(json: Option<&str>, path: &[Step], test: &dyn Fn(Option<&str>) -> bool) -> bool {
     let (Some(json), Some((step, path))) = (json, path.split_first()) else {
         return test(json);
     };
     let child = match step {
-        Step::Member(name, json_name) => {
-            let find = |name: &str| members(json).find(|(member, _)| member == name).map(|(_, value)| value);
-            find(name).or_else(|| (is_protobuf && name != json_name).then(|| find(json_name))?)
-        }
+        Step::Member(name) => members(json).find(|(member, _)| member == name).map(|(_, value)| value),
         Step::Index(index) => elements(json).nth(*index),
-        Step::AnyElement => return elements(json).any(|element| any_at(Some(element), path, is_protobuf, test)),
+        Step::AnyElement => return elements(json).any(|element| any_at(Some(element), path, test)),
     };
-    any_at(child, path, is_protobuf, test)
+    any_at(child, path, test)
 }
 
 fn is_boolean(text: &str) -> bool {
@@ -312,12 +338,12 @@ fn parse_step(rest: &mut &str) -> Option<Step> {
     if let Some(after) = rest.strip_prefix('.') {
         let (name, after) = split_word(after, NAME_ENDS)?;
         *rest = after;
-        return Some(Step::member(name));
+        return Some(Step::Member(name));
     }
     let inside = rest.strip_prefix('[')?;
     let (word, after) = split_word(inside, "]")?;
     let step = match word.as_str() {
-        _ if inside.starts_with(QUOTES) => Step::member(word),
+        _ if inside.starts_with(QUOTES) => Step::Member(word),
         "*" => Step::AnyElement,
         index => Step::Index(index.parse().ok()?),
     };

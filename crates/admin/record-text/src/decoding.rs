@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use klamm_registry_client::{PayloadDecoder, RecordPart};
+use klamm_schema::limits::JSON_BYTES_MAX;
 use klamm_schema::{Envelope, SchemaId, SchemaType};
 
 use crate::internal::InternalTopic;
@@ -37,7 +38,7 @@ enum Encoding {
     InternalValue(InternalTopic, i16),
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub struct DecodedPayload {
     /// A short name, such as `Avro`, `int64` or `OffsetCommitValue`.
     pub format: &'static str,
@@ -48,8 +49,8 @@ pub struct DecodedPayload {
     pub content: Vec<u8>,
     /// Like `content`, but with dates and timestamps as text, or `None` if the schema has none.
     pub dated_content: Option<Vec<u8>>,
-    /// Whether the schema guarantees that its numbers and booleans have the same type in every record.
-    pub has_fixed_types: bool,
+    /// The decoder of `schema`.
+    pub(crate) decoder: Option<PayloadDecoder>,
     /// Whether the schema is the Avro type `bytes`, whose content is not encoded.
     pub is_raw: bool,
 }
@@ -166,13 +167,20 @@ impl EncodedPayload<'_> {
             }),
             content,
             dated_content: schema.decode_with_dates(&envelope, bytes_max),
-            has_fixed_types: schema.has_fixed_types(),
+            decoder: Some(decoder.clone()),
             is_raw,
         })
     }
 }
 
 impl DecodedPayload {
+    /// Returns the content that `json` would have after a round trip through this payload's schema.
+    pub(crate) fn normalize(&self, json: &str) -> Option<Vec<u8>> {
+        let (schema, link) = (self.decoder.as_ref()?.schema(), self.schema.as_ref()?);
+        let bytes = schema.encode(json, link.message.as_deref()).ok()?.with_prefix(1);
+        schema.decode(&Envelope::parse(None, &bytes)?, JSON_BYTES_MAX).ok()
+    }
+
     /// Appends the content as JSON on one line.
     pub fn write_json(&self, out: &mut Vec<u8>) {
         if self.is_raw {

@@ -4,13 +4,16 @@
 //! other is searched as raw bytes. In JSON, whitespace around punctuation is ignored, and an escape sequence also
 //! matches its character, because the pages reformat JSON.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use klamm_registry_client::RecordPart;
+use klamm_schema::{SchemaId, SchemaType};
+use parking_lot::Mutex;
 
 use crate::condition::Condition;
-use crate::{Field, Format, RecordView, as_text, unescape_json};
+use crate::json_text::is_equivalent;
+use crate::{DecodedPayload, Field, Format, RecordView, as_text, unescape_json};
 
 /// The conditions that a record must meet. The default matches every record.
 #[derive(Debug, Default)]
@@ -25,9 +28,13 @@ pub struct RecordFilter {
     conditions: Vec<Condition>,
     /// The accepted timestamps, or `None` for all.
     times: Option<Range<i64>>,
-    /// Whether a key must have exactly the bytes in `keys`.
-    is_key_exact: bool,
+    /// The key as the user has typed it, or `None` if a key must have exactly the bytes in `keys`.
+    key_text: Option<String>,
+    normalized_keys: Mutex<NormalizedKeys>,
 }
+
+/// The decoded form of the wanted key in each schema and Protobuf message, or `None` where it is invalid.
+type NormalizedKeys = BTreeMap<(SchemaId, Option<String>), Option<Vec<u8>>>;
 
 #[derive(Debug, Default)]
 struct SearchText {
@@ -57,6 +64,7 @@ impl RecordFilter {
             unescaped_text: (unescaped.len() < text.len())
                 .then(|| SearchText::new(&String::from_utf8_lossy(&unescaped))),
             scope,
+            key_text: Some(key.to_owned()),
             ..Self::default()
         }
     }
@@ -64,7 +72,6 @@ impl RecordFilter {
     pub fn for_key_bytes(key: &[u8]) -> Self {
         Self {
             keys: vec![key.to_vec()],
-            is_key_exact: true,
             ..Self::default()
         }
     }
@@ -129,8 +136,28 @@ impl RecordFilter {
     /// Returns `false` if the exact key excludes a record, whose value then needs no decoding.
     pub fn accepts_key(&self, key: &Field<'_>) -> bool {
         self.keys.is_empty()
+            || key
+                .decoded
+                .as_deref()
+                .is_some_and(|decoded| self.matches_in_schema(decoded))
             || self.matches_key(key.bytes, key.decoded.as_ref().map(|decoded| &decoded.content[..]))
             || self.matches_key(None, key.dated_content())
+    }
+
+    /// Compares a key as its own schema prints it, which adds defaults and settles the form of numbers and the order of members.
+    fn matches_in_schema(&self, decoded: &DecodedPayload) -> bool {
+        let (Some(text), Some(link)) = (&self.key_text, &decoded.schema) else {
+            return false;
+        };
+        if decoded.format == SchemaType::Json.title() {
+            return is_equivalent(text, &String::from_utf8_lossy(&decoded.content), JSON_DEPTH_MAX);
+        }
+        let mut normalized = self.normalized_keys.lock();
+        if normalized.len() == NORMALIZED_KEYS_MAX {
+            normalized.pop_first();
+        }
+        let entry = normalized.entry((link.id, link.message.clone()));
+        entry.or_insert_with(|| decoded.normalize(text)).as_ref() == Some(&decoded.content)
     }
 
     fn searches(&self, scope: SearchScope) -> bool {
@@ -156,7 +183,7 @@ impl RecordFilter {
             forms
                 .into_iter()
                 .flatten()
-                .any(|form| form == key || !self.is_key_exact && is_same_json(form, key))
+                .any(|form| form == key || self.key_text.is_some() && is_same_json(form, key))
         };
         self.keys.iter().any(|key| is_key(key))
     }
@@ -265,6 +292,8 @@ fn compact_json(bytes: &[u8]) -> impl Iterator<Item = u8> {
     runs.flat_map(<[u8]>::trim_ascii).copied()
 }
 
+const NORMALIZED_KEYS_MAX: usize = 100;
+const JSON_DEPTH_MAX: usize = 32;
 const PUNCTUATION: &[u8] = b"{}[]:,";
 const WINDOW_BYTES: usize = 64 << 10;
 

@@ -42,6 +42,11 @@ impl KeyHash {
         named.or((name == "consistent").then_some(Self::Crc32))
     }
 
+    /// librdkafka sends an empty key to a random partition.
+    fn applies_to(self, key: &[u8]) -> bool {
+        self != Self::Crc32 || !key.is_empty()
+    }
+
     pub fn partition(self, key: &[u8], partition_count: usize) -> i32 {
         let count = partition_count.max(1);
         match self {
@@ -59,7 +64,7 @@ impl KeyPlacement {
     /// Removes the hashes that send `key` to another partition. Returns whether one remains.
     pub fn observe(&mut self, key: &[u8], partition: i32, partition_count: usize) -> bool {
         self.candidates
-            .retain(|hash| hash.partition(key, partition_count) == partition);
+            .retain(|hash| !hash.applies_to(key) || hash.partition(key, partition_count) == partition);
         !self.candidates.is_empty()
     }
 
@@ -72,13 +77,30 @@ impl KeyPlacement {
             return Ok(first);
         }
         if self.has_unseen_keys {
-            return Err("its newest keys fit several partitioners, which differ for this key");
+            return Err("its newest records fit several partitioners, which differ for this key");
         }
         let chosen = partitions
             .find(|partition| Some(*partition) == preferred)
             .unwrap_or(first);
         self.observe(key, chosen, partition_count);
         Ok(chosen)
+    }
+
+    /// Returns whether the topic's producers certainly choose this key's partition by its hash.
+    pub fn applies_to(&self, key: &[u8]) -> bool {
+        self.candidates.iter().all(|hash| hash.applies_to(key))
+    }
+
+    /// Returns whether all keys of the topic are known, and fit several hashes.
+    pub fn is_open(&self) -> bool {
+        self.has_choice() && !self.has_unseen_keys
+    }
+
+    /// Keeps the hashes that `other` has too, if there are any.
+    pub fn prefer(&mut self, other: &Self) {
+        if self.candidates.iter().any(|hash| other.candidates.contains(hash)) {
+            self.intersect(other);
+        }
     }
 
     pub(crate) fn has_choice(&self) -> bool {

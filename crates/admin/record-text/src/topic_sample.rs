@@ -10,7 +10,7 @@ use klamm_client::{
 };
 use klamm_records::{Batch, Batches, DecompressionLimits, RecordError};
 use klamm_registry_client::RecordPart;
-use klamm_schema::SchemaId;
+use klamm_schema::{Envelope, SchemaId};
 use klamm_types::{ErrorCode, TopicPartition, Uuid};
 
 use crate::{KeyPlacement, RecordView};
@@ -20,7 +20,19 @@ pub struct TopicSample {
     pub placement: KeyPlacement,
     /// The schema IDs of the keys and the values, with `None` for data without one.
     schema_ids: BTreeMap<RecordPart, BTreeSet<Option<SchemaId>>>,
+    /// Keys with a schema ID. It has few of each Protobuf message, so that a rare message is among them.
+    pub(crate) key_examples: Vec<Vec<u8>>,
+    /// Whether a key has its schema ID in a header.
+    pub(crate) has_key_headers: bool,
     is_partial: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum SampleDepth {
+    /// A few records of the available partitions, which show whether the values have a schema.
+    Values,
+    /// As many records as it takes to find the partitioner and the encoding of the keys.
+    Keys,
 }
 
 pub struct SampledTopic<'a, B> {
@@ -57,9 +69,12 @@ impl TopicSample {
                 continue;
             }
             let view = RecordView::new("", partition, &record);
-            // librdkafka sends an empty key to a random partition.
-            if let Some(key) = record.key.filter(|key| !key.is_empty()) {
+            if let Some(key) = record.key {
                 self.placement.observe(key, partition, count);
+                if let Some(envelope) = view.envelope(RecordPart::Key) {
+                    self.has_key_headers |= envelope.header_rest.is_some();
+                    self.add_key_example(key);
+                }
             }
             for part in [RecordPart::Key, RecordPart::Value] {
                 if view.field(part).bytes.is_some_and(|bytes| !bytes.is_empty()) {
@@ -68,6 +83,16 @@ impl TopicSample {
             }
         }
         Ok(())
+    }
+
+    fn add_key_example(&mut self, key: &[u8]) {
+        let message = |key| Envelope::parse(None, key)?.message_indexes();
+        let examples = self.key_examples.iter();
+        if examples.len() < KEY_EXAMPLES_MAX
+            && examples.filter(|example| message(example) == message(key)).count() < EXAMPLES_PER_MESSAGE
+        {
+            self.key_examples.push(key.to_vec());
+        }
     }
 
     fn add_schema_id(&mut self, part: RecordPart, id: Option<SchemaId>) {
@@ -80,6 +105,8 @@ impl TopicSample {
     fn merge(&mut self, other: Self) {
         self.placement.intersect(&other.placement);
         self.is_partial |= other.is_partial;
+        self.has_key_headers |= other.has_key_headers;
+        other.key_examples.iter().for_each(|key| self.add_key_example(key));
         for (part, ids) in other.schema_ids {
             ids.into_iter().for_each(|id| self.add_schema_id(part, id));
         }
@@ -87,8 +114,8 @@ impl TopicSample {
 }
 
 impl<B: BrokerSender> SampledTopic<'_, B> {
-    /// Reads the sample, without retries. An unreadable partition is an error only if the others leave a choice of partitioners.
-    pub async fn read(&self) -> Result<TopicSample, ClientError> {
+    /// Reads the sample, without retries. An unreadable partition is an error only if the others give no result.
+    pub async fn read(&self, depth: SampleDepth) -> Result<TopicSample, ClientError> {
         let (mut logs, mut error) = self.list_logs().await;
         let has_more_logs = logs.len() > PARTITIONS_MAX;
         logs.truncate(PARTITIONS_MAX);
@@ -105,16 +132,19 @@ impl<B: BrokerSender> SampledTopic<'_, B> {
                 }
             }
             let has_key_schema = sample.schema_ids(RecordPart::Key).iter().any(Option::is_some);
-            if !sample.is_partial || error.is_some() || !(sample.placement.has_choice() || has_key_schema) {
+            let has_doubt = depth == SampleDepth::Keys && (sample.placement.has_choice() || has_key_schema);
+            if !sample.is_partial || error.is_some() || !has_doubt {
                 break;
             }
         }
-        if let Some(error) = error.filter(|_| sample.placement.has_choice()) {
+        let is_inconclusive = match depth {
+            SampleDepth::Values => sample.schema_ids.is_empty(),
+            SampleDepth::Keys => sample.placement.has_choice(),
+        };
+        if let Some(error) = error.filter(|_| is_inconclusive) {
             return Err(error);
         }
-        // A topic whose sample has no key is not partitioned by key.
-        let has_keys = sample.schema_ids.contains_key(&RecordPart::Key);
-        sample.placement.set_has_unseen_keys(sample.is_partial && has_keys);
+        sample.placement.set_has_unseen_keys(sample.is_partial);
         Ok(sample)
     }
 
@@ -212,5 +242,7 @@ impl<B: BrokerSender> SampledTopic<'_, B> {
 /// The offsets per partition and the total bytes of each round. The second round follows if the first leaves a doubt.
 const ROUNDS: [(i64, usize); 2] = [(64, 1 << 20), (10_000, 16 << 20)];
 const PARTITIONS_MAX: usize = 32;
-const SCHEMA_IDS_MAX: usize = 5;
+const SCHEMA_IDS_MAX: usize = 32;
+const KEY_EXAMPLES_MAX: usize = 32;
+const EXAMPLES_PER_MESSAGE: usize = 8;
 const UNCOMMITTED: IsolationLevel = IsolationLevel::ReadUncommitted;

@@ -1,47 +1,96 @@
 //! Selects the schema for the keys or values that a user writes to a topic, because data without a schema ID breaks the
 //! topic's deserializers, and a key with another ID is another key.
 
-use klamm_registry_client::{PayloadEncoder, RecordPart, RegistryClient, RegistryError};
+use klamm_registry_client::{ErrorKind, PayloadEncoder, RecordPart, RegistryClient, RegistryError};
 use klamm_schema::{SchemaId, SchemaType};
 
 use crate::TopicSample;
 
-/// The encoder for one part of a topic's records, or else a lowercase clause that says why the user must select one.
-pub struct TopicSchema(pub Result<PayloadEncoder, String>);
+/// The schema that one part of a topic's records needs.
+pub struct TopicSchema {
+    /// The encoder, or else a lowercase clause that says why the user must select one.
+    pub encoder: Result<PayloadEncoder, String>,
+    /// Whether the registry has the subject that is named after the topic.
+    pub has_subject: bool,
+    /// The IDs of the topic's keys. It is empty for values.
+    key_ids: Vec<SchemaId>,
+}
 
 impl TopicSchema {
     /// Loads the latest version of the topic's subject. Returns `None` if the topic has no subject.
     pub async fn find(registry: &RegistryClient, topic: &str, part: RecordPart) -> Result<Option<Self>, RegistryError> {
         let latest = PayloadEncoder::for_latest(registry, &part.subject(topic)).await?;
-        Ok(latest.map(|encoder| match encoder.schema_type() {
-            SchemaType::Json => Self(Err(
-                "its consumers may expect JSON with or without a schema ID".to_owned()
-            )),
-            _ => Self(Ok(encoder)),
+        Ok(latest.map(|encoder| Self {
+            encoder: match encoder.schema_type() {
+                SchemaType::Json => Err("its consumers may expect JSON with or without a schema ID".to_owned()),
+                _ => Ok(encoder),
+            },
+            has_subject: true,
+            key_ids: Vec::new(),
         }))
     }
 
-    /// Switches to the schema that the keys in `sample` have.
-    pub async fn follow_keys(
-        self,
-        registry: &RegistryClient,
+    /// Returns a schema that the user must select, for this `reason`.
+    pub fn unknown(reason: String) -> Self {
+        Self {
+            encoder: Err(reason),
+            has_subject: false,
+            key_ids: Vec::new(),
+        }
+    }
+
+    /// Adjusts the result of [`Self::find`] to the topic's records. A topic without a subject has a schema if all of them have an
+    /// ID, and new keys get the version and the Protobuf message of the existing ones.
+    pub async fn follow(
+        found: Option<Self>,
+        registry: Option<&RegistryClient>,
         topic: &str,
+        part: RecordPart,
         sample: &TopicSample,
-    ) -> Result<Self, RegistryError> {
-        Ok(match sample.schema_ids(RecordPart::Key)[..] {
-            [] => self,
-            [Some(SchemaId::Number(id))] => Self(Ok(PayloadEncoder::for_id(
-                registry,
-                id,
-                &RecordPart::Key.subject(topic),
-            )
-            .await?)),
-            ref ids => {
-                let names = ids
-                    .iter()
-                    .map(|id| id.map_or("no schema ID".to_owned(), |id| id.to_string()));
-                Self(Err(format!("its keys have {}", Vec::from_iter(names).join(" and "))))
-            }
-        })
+    ) -> Result<Option<Self>, RegistryError> {
+        let ids = sample.schema_ids(part);
+        let subject = part.subject(topic);
+        let mut schema = match found {
+            Some(schema) => schema,
+            None if ids.is_empty() || ids.contains(&None) => return Ok(None),
+            None if registry.is_some() => Self::unknown(format!("the registry has no subject {subject}")),
+            None => Self::unknown("no schema registry is known".to_owned()),
+        };
+        let Some(registry) = registry.filter(|_| part == RecordPart::Key && !ids.is_empty()) else {
+            return Ok(Some(schema));
+        };
+        schema.key_ids = ids.iter().flatten().copied().filter(|_| schema.has_subject).collect();
+        schema.encoder = match ids[..] {
+            _ if sample.has_key_headers => Err("its keys have their schema ID in a header".to_owned()),
+            [Some(SchemaId::Number(id))] => match PayloadEncoder::for_id(registry, id, &subject).await {
+                Ok(mut encoder) => encoder.imitate(&sample.key_examples).then_some(encoder).ok_or_else(|| {
+                    "its keys have several Protobuf messages, or an encoding with several forms".to_owned()
+                }),
+                Err(error) if error.kind() == ErrorKind::NotFound => Err(format!("the registry lacks schema ID {id}")),
+                Err(error) => return Err(error),
+            },
+            _ => Err(format!("its keys have {}", describe_ids(ids.into_iter()))),
+        };
+        Ok(Some(schema))
+    }
+
+    /// Rejects an encoded key whose ID none of the topic's keys has. The error is a lowercase clause.
+    pub fn check_key(&self, id: SchemaId) -> Result<(), String> {
+        if self.key_ids.is_empty() || self.key_ids.contains(&id) {
+            return Ok(());
+        }
+        let known = describe_ids(self.key_ids.iter().copied().map(Some));
+        Err(format!(
+            "the key has {id}, but the topic's keys have {known}, so it would be a different key there"
+        ))
     }
 }
+
+fn describe_ids(ids: impl Iterator<Item = Option<SchemaId>>) -> String {
+    let names = ids
+        .take(IDS_SHOWN)
+        .map(|id| id.map_or("no schema ID".to_owned(), |id| id.to_string()));
+    Vec::from_iter(names).join(" and ")
+}
+
+const IDS_SHOWN: usize = 5;

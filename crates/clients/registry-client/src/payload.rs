@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use klamm_schema::limits::JSON_BYTES_MAX;
 use klamm_schema::{Envelope, Schema, SchemaId, SchemaType, Strictness};
 use serde_json::Value;
 
@@ -19,6 +20,8 @@ pub struct PayloadEncoder {
     schema: Schema,
     /// The name of a data contract rule that requires encryption, which only a serializer can perform.
     encryption_rule: Option<String>,
+    /// The Protobuf message for input that names none, or `None` for the first one.
+    default_message: Option<String>,
 }
 
 impl PayloadDecoder {
@@ -66,6 +69,7 @@ impl PayloadEncoder {
             id,
             schema: client.compile(registered).await?,
             encryption_rule: registered.rule_set.as_ref().and_then(find_encryption_rule),
+            default_message: None,
         })
     }
 
@@ -75,14 +79,33 @@ impl PayloadEncoder {
             id: 0,
             schema,
             encryption_rule: None,
+            default_message: None,
         }
     }
 
     /// Encodes JSON text. `message_name` is the full name of a Protobuf message, by default the first one.
     pub fn encode(&self, json: &str, message_name: Option<&str>) -> Result<Vec<u8>, RegistryError> {
         self.check_unencrypted()?;
+        let message_name = message_name.or(self.default_message.as_deref());
         let encoded = self.schema.encode(json, message_name).map_err(RegistryError::invalid)?;
         Ok(encoded.with_prefix(self.id))
+    }
+
+    /// Selects the Protobuf message of the first example, and returns whether this encoder writes each example's own bytes.
+    pub fn imitate(&mut self, examples: &[Vec<u8>]) -> bool {
+        let first = examples.first().and_then(|bytes| Envelope::parse(None, bytes));
+        let name = first.and_then(|first| self.schema.record_name(&first).ok()?);
+        self.default_message = name
+            .filter(|_| self.schema_type() == SchemaType::Protobuf)
+            .map(String::from);
+        let encode_again = |bytes: &[u8]| {
+            let json = self
+                .schema
+                .decode(&Envelope::parse(None, bytes)?, JSON_BYTES_MAX)
+                .ok()?;
+            self.encode(str::from_utf8(&json).ok()?, None).ok()
+        };
+        self.schema.has_one_encoding() && examples.iter().all(|bytes| encode_again(bytes).as_ref() == Some(bytes))
     }
 
     /// Encodes text that is in Avro's JSON encoding.

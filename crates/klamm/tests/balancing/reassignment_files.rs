@@ -52,6 +52,10 @@ fn a_replication_factor_changes_with_a_throttle_and_can_be_resumed() {
         );
         tools.succeed("topic alter t -r 2").await;
         assert_eq!(cluster.replicas("t").iter().sum::<usize>(), 2);
+        tools.fill("durable", "1", 1).await;
+        let alter = "topic alter durable -r 2 -c min.insync.replicas=2";
+        tools.check(alter, 0, &["rejects writes with acks=all"]).await;
+        tools.check("topic describe durable", 0, &["min.insync.replicas"]).await;
         tools
             .check(
                 "topic create tight -r 2 -c min.insync.replicas=2",

@@ -137,6 +137,35 @@ fn a_message_follows_the_schema_and_the_partitioner_of_its_topic() {
 }
 
 #[test]
+fn a_tombstone_deletes_its_key_in_every_partition_and_schema_version() {
+    let console = start_with_registry();
+    console.run("topic create t -p 2");
+    for partition in ["0", "1"] {
+        let file = console.dir.path().join("key.avsc");
+        let schema = format!(r#"{{"type":"enum","name":"K","doc":"{partition}","symbols":["a"]}}"#);
+        std::fs::write(&file, schema).unwrap();
+        let args = [
+            "t",
+            "--key",
+            "\"a\"",
+            "--partition",
+            partition,
+            "--key-schema",
+            file.to_str().unwrap(),
+        ];
+        success_output(&console.cluster.tool("produce", "", &args, "v"));
+    }
+    let form = "topic=t&key=%22a%22&key_subject=t-key&tombstone=on";
+    console.post("/topics/t/messages/0/0/resend", "", form).check(303, &[]);
+    for partition in 0..2 {
+        assert_eq!(
+            console.run(&format!("consume t -e --partition {partition}")),
+            "v\nnull\n"
+        );
+    }
+}
+
+#[test]
 fn a_search_keeps_its_start_on_every_page_and_in_its_download() {
     let console = ConsoleNode::start("");
     let late = |number: i64| if number % 10 == 5 { 7_200_000 } else { 0 };

@@ -26,6 +26,7 @@ fn a_time_range_selects_by_the_timestamp_of_each_record() {
         "offset 3 of t-0 is older",
     );
     check(&node, "consume t -e --group g", "3 1 2");
+    check(&node, "consume t --until 1970-01-03 --group g", "");
 }
 
 #[test]
@@ -35,15 +36,117 @@ fn a_stored_position_serves_only_its_own_filter_and_destination() {
     send(&node, "produce t", "1\n2\n");
     node.run("copy t a --group copy");
     node.run("consume t -e --group search --contains 2");
+    node.run("consume t --group peek -n 1");
+    node.run("copy t a --group copy --key k");
     for line in [
         "copy t b --group copy",
-        "copy t a --group copy --key k",
+        "copy t a --group copy",
+        "copy t a --group peek",
         "consume t -e --group search",
     ] {
         check_failure(&node, line, "", "another filter or destination");
     }
     node.run("group seek search --to start --yes");
     check(&node, "consume t -e --group search", "1 2");
+}
+
+#[test]
+fn a_group_reports_records_that_were_deleted_before_it_read_them() {
+    let node = start_node("");
+    send(&node, "produce t", "1\n2\n3\n");
+    node.run("consume t --group g -n 1");
+    let offsets = write_file(
+        &node,
+        "offsets.json",
+        r#"{"partitions":[{"topic":"t","partition":0,"offset":2}],"version":1}"#,
+    );
+    node.run(&format!("delete-records --offset-json-file {offsets}"));
+    check_failure(&node, "consume t -e --group g", "", "deleted before they were read");
+    check(&node, "consume t -e --group g -X auto.offset.reset=earliest", "3");
+}
+
+#[test]
+fn plain_data_does_not_land_among_records_with_a_schema_id() {
+    let node = start_node("");
+    send(
+        &node,
+        &format!("produce t --schema {}", write_file(&node, "v.avsc", r#""int""#)),
+        "1",
+    );
+    send(&node, "produce plain", "2");
+    node.run("topic create no-subject");
+    node.run("copy t no-subject");
+    check_failure(&node, "produce no-subject", "2", "--value-format text");
+    check_failure(&node, "copy plain no-subject", "", "--value-format text");
+    node.run("copy t no-subject");
+    check(&node, "consume no-subject -e", "1 1");
+}
+
+#[test]
+fn a_filter_uses_the_names_and_the_times_of_the_schema() {
+    let node = start_node("");
+    let proto = r#"syntax = "proto3"; import "google/protobuf/duration.proto";
+        message M { string order_id = 1 [json_name = "oid"]; google.protobuf.Duration wait = 2; map<string, string> labels = 3; }"#;
+    let lines = "{\"oid\":\"a\",\"wait\":\"9s\",\"labels\":{\"myKey\":\"x\"}}\n{\"oid\":\"b\",\"wait\":\"100s\"}";
+    send(
+        &node,
+        &format!("produce p --schema {}", write_file(&node, "m.proto", proto)),
+        lines,
+    );
+    let avro = r#"{"type":"record","name":"R","fields":[{"name":"t","type":{"type":"int","logicalType":"time-millis"}},
+        {"name":"at","type":{"type":"long","logicalType":"timestamp-millis"}}]}"#;
+    let lines = "{\"t\":\"08:00\",\"at\":0}\n{\"t\":\"09:00\",\"at\":0}";
+    send(
+        &node,
+        &format!("produce a --schema {}", write_file(&node, "r.avsc", avro)),
+        lines,
+    );
+    let consume = |topic, filter| format!("consume {topic} -e --template {{offset}} --filter {filter}");
+    for (topic, filter, offsets) in [
+        ("p", "value.order_id=a", "0"),
+        ("p", "value.oid!=a", "1"),
+        ("p", "value.wait>20s", "1"),
+        ("p", "value.labels.myKey=x", "0"),
+        ("p", "value.labels.my_key=x", ""),
+        ("a", "value.t=08:00", "0"),
+        ("a", "value.t>08:00", "1"),
+    ] {
+        check(&node, &consume(topic, filter), offsets);
+    }
+    for (topic, filter) in [
+        ("p", "value.wait>20"),
+        ("p", "value.wait.seconds>20"),
+        ("a", "value.at>14:30"),
+        ("a", "value.t>2027-01-03"),
+    ] {
+        check_failure(&node, &consume(topic, filter), "", "The filter cannot match");
+    }
+}
+
+#[test]
+fn an_import_reports_the_first_quota_and_a_shorter_default_retention_and_keeps_an_equal_offset() {
+    let node = start_node("");
+    let set_retention = |ms| {
+        node.run(&format!(
+            "configs --alter --entity-type brokers --entity-default --add-config log.retention.ms={ms}"
+        ))
+    };
+    set_retention(86_400_000);
+    send(&node, "produce t", &"v\n".repeat(9));
+    node.run("consume t -e --group g");
+    let file = node.dir.path().join("export.json").display().to_string();
+    node.run(&format!("export {file}"));
+    set_retention(864_000_000);
+    node.run("configs --alter --entity-type users --entity-name alice --add-config producer_byte_rate=1000");
+    eventually("the retention and the quota", || {
+        let printed = klamm_testkit::combined_output(
+            &super::execute(&node, &format!("import {file} --overwrite --dry-run"), ""),
+            true,
+        );
+        (printed.contains("This reduces retention.ms") && printed.contains("alice")).then_some(())
+    });
+    node.run(&format!("import {file} --overwrite --only offsets"));
+    check(&node, "consume t -e --group g", "");
 }
 
 #[test]

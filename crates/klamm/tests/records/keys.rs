@@ -102,6 +102,123 @@ fn a_key_keeps_the_schema_version_that_wrote_it() {
 }
 
 #[test]
+fn an_empty_destination_gets_the_partitioner_of_the_source() {
+    let node = start_node("");
+    node.run("topic create source -p 3");
+    node.run("topic create larger -p 12");
+    send(&node, "produce source --json", &hashed_lines(KeyHash::Crc32, 3));
+    node.run("copy source larger --repartition");
+    for (key, partitions) in partitions_by_key(&node, "larger") {
+        assert_eq!(partitions, [KeyHash::Crc32.partition(key.as_bytes(), 12)].into());
+    }
+    // librdkafka spreads empty keys.
+    for partition in 0..3 {
+        send(
+            &node,
+            &format!("produce source --key-separator : --partition {partition}"),
+            ":v",
+        );
+    }
+    node.run("copy source larger --repartition");
+}
+
+#[test]
+fn a_sample_without_keys_decides_no_partitioner() {
+    let node = start_node("");
+    node.run("topic create t -p 12");
+    send(&node, "produce t --key a --partitioner crc32", "old");
+    let partition = KeyHash::Crc32.partition(b"a", 12);
+    send(
+        &node,
+        &format!("produce t --partition {partition}"),
+        &"v\n".repeat(10_001),
+    );
+    check_failure(&node, "produce t --key a", "new", "pass --partitioner");
+}
+
+#[test]
+fn a_key_is_found_in_a_version_with_more_fields_and_is_not_copied_to_another_version() {
+    let node = start_node("");
+    let fields = [
+        r#"{"name":"id","type":"int"}"#,
+        r#"{"name":"region","type":["null","string"],"default":null}"#,
+    ];
+    let [first, second] = [1, 2].map(|count| {
+        let schema = format!(
+            r#"{{"type":"record","name":"K","fields":[{}]}}"#,
+            fields[..count].join(",")
+        );
+        write_file(&node, &format!("{count}.avsc"), &schema)
+    });
+    let produce = |topic, option: &str| send(&node, &format!(r#"produce {topic} --key {{"id":1}} {option}"#), "v");
+    produce("t", &format!("--key-schema {first}"));
+    produce("newer", &format!("--key-schema {second}"));
+    node.run(&format!("schema create t-key {second}"));
+    check_failure(&node, "copy newer t", "", "--mix-key-schemas");
+    check_failure(
+        &node,
+        "produce t --json",
+        &node.run("consume newer -e --json"),
+        "--mix-key-schemas",
+    );
+    node.run("copy newer t --mix-key-schemas");
+    produce("t", "--tombstone");
+    check(
+        &node,
+        "consume t -e --key-format hex --key-separator =",
+        "000000000102=v 00000000020200=v 000000000102=null 00000000020200=null",
+    );
+}
+
+#[test]
+fn a_key_keeps_its_protobuf_message() {
+    let node = start_node("");
+    let schema = "syntax = \"proto3\"; message Customer { int64 id = 1; } message Order { int64 id = 1; }";
+    node.run(&format!("schema create t-key {}", write_file(&node, "k.proto", schema)));
+    let produce = r#"produce t --key {"id":42}"#;
+    send(&node, &format!("{produce} --key-message Order"), "a");
+    send(&node, produce, "b");
+    send(&node, &format!("{produce} --key-schema latest"), "c");
+    check_failure(&node, produce, "d", "several Protobuf messages");
+    check_failure(&node, &format!("{produce} --tombstone"), "", "--key-message");
+    node.run(&format!("{produce} --tombstone --key-message Order"));
+    check(&node, "consume t -e --key 0x00000000010202082a", "a b null");
+    check(&node, r#"consume t -e --key {"id":42}"#, "a b c null");
+}
+
+#[test]
+fn a_key_that_cannot_be_reproduced_needs_an_option() {
+    let node = start_node("");
+    node.run(&format!(
+        "schema create json-key {}",
+        write_file(&node, "k.json", r#"{"type":"object"}"#)
+    ));
+    send(&node, r#"produce json --key {"a":1,"b":2} --key-schema latest"#, "v");
+    check_failure(&node, r#"produce json --key {"b":2,"a":1}"#, "v", "several forms");
+    check(&node, r#"consume json -e --key {"b":2,"a":1}"#, "v");
+    node.run(&format!(
+        "schema create header-key {}",
+        write_file(&node, "k.avsc", r#""int""#)
+    ));
+    let line = r#"{"keyBytes":"Ag==","value":"v","headers":{"__key_schema_id":"\u0000\u0000\u0000\u0000\u0002"}}"#;
+    send(&node, "produce header --json", line);
+    check_failure(&node, "produce header --key 1", "v", "in a header");
+}
+
+#[test]
+fn numbers_that_look_like_schema_ids_do_not_block_a_tombstone() {
+    let node = start_node("");
+    send(
+        &node,
+        "produce t --key-separator : --key-format int64",
+        "1700000000000:a\n7:b\n",
+    );
+    let printed = combined_output(&execute(&node, "produce t --key 7 --tombstone", ""), true);
+    assert!(printed.contains("not compacted"), "{printed}");
+    check(&node, "consume t -e --key-format int64 --key 7", "b null");
+}
+
+#[test]
 fn a_segment_overwrites_no_newer_value_of_a_compacted_topic() {
     let node = start_node("");
     node.run("topic create old t tied -c cleanup.policy=compact");

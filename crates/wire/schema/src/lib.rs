@@ -22,6 +22,6 @@ pub use dates::parse_date_nanos;
 pub use error::{PayloadError, SchemaError};
 pub use format::{ResolvedReference, SchemaType, Strictness};
 pub use json_writer::{JsonWriter, WriteResult, is_bidi_control};
-pub use protobuf::to_camel_case;
+pub use protobuf::FieldPath;
 pub use schema::Schema;
 pub use wire_format::{EncodedPayload, Envelope, Guid, KEY_SCHEMA_ID_HEADER, SchemaId, VALUE_SCHEMA_ID_HEADER};

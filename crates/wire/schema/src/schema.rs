@@ -155,6 +155,23 @@ impl Schema {
         matches!(&self.parsed, Parsed::Avro(schema) if schema.is_raw_bytes())
     }
 
+    /// Returns whether producers write equal values as equal bytes, which a key needs. JSON has many spellings, and a top-level
+    /// Avro decimal is written with or without its length.
+    pub fn has_one_encoding(&self) -> bool {
+        match &self.parsed {
+            Parsed::Avro(schema) => !schema.is_bytes() || schema.is_raw_bytes(),
+            _ => self.schema_type() == SchemaType::Protobuf,
+        }
+    }
+
+    /// Follows the names of nested fields from a Protobuf message. Returns `None` for the other formats.
+    pub fn find_field(&self, message: &str, names: &[&str]) -> Option<crate::FieldPath> {
+        match &self.parsed {
+            Parsed::Protobuf(schema) => schema.find_field(message, names),
+            _ => None,
+        }
+    }
+
     /// Converts JSON text to a payload. `message_name` is the full name of a Protobuf message, by default the first one.
     pub fn encode(&self, json: &str, message_name: Option<&str>) -> Result<EncodedPayload, PayloadError> {
         self.format()

@@ -20,7 +20,7 @@ use klamm_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
 use klamm_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
-use klamm_record_text::{SampledTopic, TopicSample};
+use klamm_record_text::{SampleDepth, SampledTopic, TopicSample};
 use klamm_records::{BatchBuilder, BatchSpec, RecordHeader};
 use klamm_server::AuditedConsoleChange;
 use klamm_types::{ErrorCode, NodeId, PartitionId, Timestamp, Uuid};
@@ -146,7 +146,11 @@ impl Cluster {
         let index = match (record.partition, record.key) {
             (Some(partition), _) => partition,
             (None, Some(key)) if partitions > 1 => {
-                let placed = self.sample(topic).await?.placement.place(key, None, partitions);
+                let placed = self
+                    .sample(topic, SampleDepth::Keys)
+                    .await?
+                    .placement
+                    .place(key, None, partitions);
                 placed.map_err(|reason| {
                     Failure::invalid(format!(
                         "The key's partition in this topic is unknown: {reason}. Enter it."
@@ -191,7 +195,7 @@ impl Cluster {
     }
 
     /// Reads the topic's newest records, which show how its keys are partitioned and encoded.
-    pub(crate) async fn sample(&self, topic: &TopicImage) -> Result<TopicSample, Failure> {
+    pub(crate) async fn sample(&self, topic: &TopicImage, depth: SampleDepth) -> Result<TopicSample, Failure> {
         let leaders = topic
             .partitions
             .values()
@@ -202,7 +206,7 @@ impl Cluster {
             id: topic.id,
             leaders: leaders.collect(),
         };
-        let sample = time::timeout(READ_TIMEOUT, Box::pin(sampled.read())).await;
+        let sample = time::timeout(READ_TIMEOUT, Box::pin(sampled.read(depth))).await;
         let sample = sample.unwrap_or(Err(ClientError::RequestTimeout { api: ApiKey::Fetch }));
         sample.map_err(|error| {
             let reason = Failure::from(error).reason;

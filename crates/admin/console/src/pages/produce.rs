@@ -3,7 +3,7 @@
 
 use axum::extract::{Form, Path};
 use klamm_metadata::TopicImage;
-use klamm_record_text::Format;
+use klamm_record_text::{Format, StoredKey};
 use klamm_records::RecordHeader;
 use klamm_registry_client::{ErrorKind, RecordPart, RegistryClient, RegistryError};
 use maud::html;
@@ -12,12 +12,12 @@ use serde::Deserialize;
 use super::header_text::{self, Header};
 use super::record_encoding::{PartEncoder, PartInput, unindent};
 use super::{
-    FormResult, Page, PageResult, Visit, field, finish_form, message, parse_number, resend, select_field, text_area,
+    FormResult, Page, PageResult, Visit, field, finish_form, message, parse_number, select_field, text_area,
     text_area_with_rows, topic, topic_forms,
 };
 use crate::cluster::Cluster;
 use crate::cluster::admin::NewRecord;
-use crate::cluster::key_lookup::find_key;
+use crate::cluster::key_lookup::{WantedKey, find_key};
 use crate::cluster::message::Message;
 use crate::cluster::schemas::query;
 use crate::failure::Failure;
@@ -107,44 +107,32 @@ impl RecordForm {
         }
         let originals = original.map_or(&[][..], |original| &original.headers);
         let mut headers = header_text::parse_headers(&self.headers, originals)?;
-        let mut encoded = [None, None];
-        for (part, bytes) in [RecordPart::Key, RecordPart::Value].into_iter().zip(&mut encoded) {
-            let encoder = PartEncoder {
-                cluster,
-                visitor,
-                topic: &topic,
-                part,
-            };
-            *bytes = Box::pin(self.encode(&encoder, original, &mut headers)).await?;
-        }
-        let [key, value] = encoded;
-        if let Some(original) = original.filter(|original| original.form.topic != name) {
-            for (part, bytes) in [(RecordPart::Key, &key), (RecordPart::Value, &value)] {
-                if let Some(bytes) = bytes.as_deref().filter(|_| self.keeps(part, original)) {
-                    Box::pin(resend::check_schema(cluster, visitor, name, part, bytes, &headers)).await?;
-                }
+        let selected = parse_number("The partition", &self.partition)?;
+        let [key_encoder, value_encoder] = [RecordPart::Key, RecordPart::Value].map(|part| PartEncoder {
+            cluster,
+            visitor,
+            topic: &topic,
+            part,
+        });
+        let value = Box::pin(self.encode(&value_encoder, original, &mut headers)).await?;
+        let mut produced = (0, 0);
+        if value.is_none() && !self.key.is_empty() {
+            for key in Box::pin(self.find_stored_keys(&key_encoder, original, selected)).await? {
+                let name = RecordPart::Key.header_name();
+                headers.retain(|(other, _)| other != name);
+                headers.extend(key.schema_header.map(|id| (name.into(), Some(id))));
+                let record = to_record(Some(key.partition), Some(&key.bytes), None, &headers);
+                produced = cluster.on_behalf_of(visitor).produce(&topic, record).await?;
             }
+        } else {
+            let key = Box::pin(self.encode(&key_encoder, original, &mut headers)).await?;
+            let with_same_key =
+                original.filter(|original| original.form.topic == name && self.keeps(RecordPart::Key, original));
+            let partition = selected.or(with_same_key.map(|original| original.message.partition));
+            let record = to_record(partition, key.as_deref(), value.as_deref(), &headers);
+            produced = cluster.on_behalf_of(visitor).produce(&topic, record).await?;
         }
-        let with_same_key =
-            original.filter(|original| original.form.topic == name && self.keeps(RecordPart::Key, original));
-        let partition = parse_number("The partition", &self.partition)?;
-        let mut partition = partition.or(with_same_key.map(|original| original.message.partition));
-        if let Some(key) = key.as_deref().filter(|_| value.is_none() && with_same_key.is_none()) {
-            partition = Some(Box::pin(find_key(&cluster.for_visitor(visitor), &topic, key, partition)).await?);
-        }
-        let record = NewRecord {
-            partition,
-            key: key.as_deref(),
-            value: value.as_deref(),
-            headers: headers
-                .iter()
-                .map(|(key, value)| RecordHeader {
-                    key,
-                    value: value.as_deref(),
-                })
-                .collect(),
-        };
-        let (partition, offset) = cluster.on_behalf_of(visitor).produce(&topic, record).await?;
+        let (partition, offset) = produced;
         if !visitor.may(Permission::ReadMessages(name)) {
             return Ok(topic_url(name, "?done=produced"));
         }
@@ -154,6 +142,33 @@ impl RecordForm {
             ("value_format", &self.value_format),
         ];
         Ok(url(&message::message_url(name, partition, offset), &query))
+    }
+
+    /// Searches for the key of a tombstone. A format or another subject than the topic's determines its bytes.
+    async fn find_stored_keys(
+        &self,
+        encoder: &PartEncoder<'_>,
+        original: Option<&Original>,
+        partition: Option<i32>,
+    ) -> Result<Vec<StoredKey>, Failure> {
+        let input = self.input(RecordPart::Key);
+        let original_subject = original.map_or("", |original| &original.form.key_subject);
+        let own_subject = RecordPart::Key.subject(&encoder.topic.name);
+        let mut bytes = None;
+        if !input.format.is_empty() || !["", original_subject, &own_subject].contains(&input.subject) {
+            bytes = self.encode(encoder, original, &mut Vec::new()).await?;
+        }
+        let message = Some(input.message_name).filter(|name| !name.is_empty());
+        let wanted = bytes
+            .as_deref()
+            .map_or(WantedKey::Text(&self.key, message), WantedKey::Bytes);
+        find_key(
+            &encoder.cluster.for_visitor(encoder.visitor),
+            encoder.topic,
+            wanted,
+            partition,
+        )
+        .await
     }
 
     fn input(&self, part: RecordPart) -> PartInput<'_> {
@@ -209,7 +224,14 @@ impl RecordForm {
     ) -> Result<Option<Vec<u8>>, Failure> {
         let part = encoder.part;
         if let Some(original) = original.filter(|original| self.keeps(part, original)) {
-            return Ok(original.message.view("").field(part).bytes.map(<[u8]>::to_vec));
+            let record = original.message.view("");
+            let bytes = record.field(part).bytes;
+            if bytes.is_some() && *original.form.topic != *encoder.topic.name {
+                encoder
+                    .check_unedited(record.envelope(part).map(|envelope| envelope.id))
+                    .await?;
+            }
+            return Ok(bytes.map(<[u8]>::to_vec));
         }
         let mut input = self.input(part);
         let Some(text) = input.text.take() else { return Ok(None) };
@@ -220,6 +242,24 @@ impl RecordForm {
         // The new schema ID is a prefix, which the old header would override.
         headers.retain(|(name, _)| !has_schema_id || name != part.header_name());
         Ok(Some(bytes))
+    }
+}
+
+fn to_record<'a>(
+    partition: Option<i32>,
+    key: Option<&'a [u8]>,
+    value: Option<&'a [u8]>,
+    headers: &'a [Header],
+) -> NewRecord<'a> {
+    let headers = headers.iter().map(|(key, value)| RecordHeader {
+        key,
+        value: value.as_deref(),
+    });
+    NewRecord {
+        partition,
+        key,
+        value,
+        headers: headers.collect(),
     }
 }
 

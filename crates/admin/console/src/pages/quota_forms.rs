@@ -114,12 +114,21 @@ fn parse_limits(
             )));
         } else {
             let size = || units::parse_bytes(text.trim_end_matches("/s")).filter(|_| key.ends_with("_byte_rate"));
-            let value = text.parse().ok().or_else(|| Some(size()? as f64));
+            let number = text.strip_suffix('%').filter(|_| key.ends_with("_percentage"));
+            let value = number
+                .unwrap_or(text)
+                .trim()
+                .parse()
+                .ok()
+                .or_else(|| Some(size()? as f64));
             let value = value.filter(|value| value.is_finite() && *value > 0.0);
             let invalid = || {
-                Failure::invalid(format!(
-                    "“{label}” must be a positive number, or bytes such as 10MiB, not “{text}”."
-                ))
+                let sizes = if key.ends_with("_byte_rate") {
+                    " or bytes such as 10MiB,"
+                } else {
+                    ""
+                };
+                Failure::invalid(format!("“{label}” must be a positive number,{sizes} not “{text}”."))
             };
             limits.push((key, Some(value.ok_or_else(invalid)?)));
         }

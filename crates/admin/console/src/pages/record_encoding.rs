@@ -1,8 +1,9 @@
 //! Converts the key or value of a form to bytes, by the rules of `klamm produce`.
 
 use klamm_metadata::TopicImage;
-use klamm_record_text::{TopicSchema, write_compact_json};
+use klamm_record_text::{SampleDepth, TopicSchema, write_compact_json};
 use klamm_registry_client::{ErrorKind, PayloadEncoder, RecordPart};
+use klamm_schema::SchemaId;
 use serde::de::IgnoredAny;
 
 use super::message;
@@ -46,11 +47,11 @@ impl PartEncoder<'_> {
         let own_subject = part.subject(&self.topic.name);
         let is_own = format.is_empty() && (subject.is_empty() || is_inherited || subject == own_subject);
         let own = if is_own { self.find_topic_schema().await? } else { None };
-        let (encoder, subject) = match own {
-            Some(TopicSchema(Ok(encoder))) => (encoder, own_subject.as_str()),
-            Some(TopicSchema(Err(reason))) if subject != own_subject || part == RecordPart::Key => {
+        let (encoder, subject) = match own.map(|schema| schema.encoder) {
+            Some(Ok(encoder)) => (encoder, own_subject.as_str()),
+            Some(Err(reason)) if subject != own_subject || part == RecordPart::Key => {
                 return Err(Failure::invalid(format!(
-                    "The topic has a {part} schema, but {reason}. Enter a subject or a schema ID, or select the format text."
+                    "The topic has a {part} schema, but {reason}. Enter a schema ID as the subject, or select the format text."
                 )));
             }
             _ if subject.is_empty() => {
@@ -67,6 +68,36 @@ impl PartEncoder<'_> {
         Ok((query(self.visitor, &action, encoded).await?, true))
     }
 
+    /// Rejects unedited bytes from another topic, with this schema ID, that would be unreadable here, or would be another key.
+    pub(super) async fn check_unedited(&self, id: Option<SchemaId>) -> Result<(), Failure> {
+        let Some(schema) = self.find_topic_schema().await? else {
+            return Ok(());
+        };
+        let Self { part, visitor, .. } = *self;
+        let subject = part.subject(&self.topic.name);
+        let reject = |reason: String| {
+            Failure::invalid(format!(
+                "Nothing was written, because {reason}. To encode the {part}, edit it or its subject. To send the bytes \
+                 unchanged, use klamm copy with --{part}-format text."
+            ))
+        };
+        let foreign = || reject(format!("the {part} has no schema of the subject {subject}"));
+        let id = id.ok_or_else(foreign)?;
+        if schema.has_subject {
+            let client = self.cluster.registry_client(visitor)?;
+            let is_version = async {
+                match client.versions_with(id, &subject).await {
+                    Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+                    versions => Ok(versions?.iter().any(|version| version.subject == subject)),
+                }
+            };
+            if !query(visitor, "check the destination's schema", is_version).await? {
+                return Err(foreign());
+            }
+        }
+        schema.check_key(id).map_err(reject)
+    }
+
     async fn find_topic_schema(&self) -> Result<Option<TopicSchema>, Failure> {
         let Self {
             cluster,
@@ -74,25 +105,26 @@ impl PartEncoder<'_> {
             topic,
             part,
         } = *self;
-        let Ok(client) = cluster.registry_client(visitor) else {
-            return Ok(None);
-        };
-        let found = query(
-            visitor,
-            "find the topic's schema",
-            TopicSchema::find(&client, &topic.name, part),
-        )
-        .await?;
-        match found {
-            Some(schema) if part == RecordPart::Key => {
-                let sample = cluster.sample(topic).await?;
-                let followed = schema.follow_keys(&client, &topic.name, &sample);
-                query(visitor, "load the schema of the topic's keys", followed)
-                    .await
-                    .map(Some)
-            }
-            found => Ok(found),
+        let client = cluster.registry_client(visitor).ok();
+        let mut found = None;
+        if let Some(client) = &client {
+            let finding = async {
+                match TopicSchema::find(client, &topic.name, part).await {
+                    // The records decide for a visitor who may not read the subject.
+                    Err(error) if error.kind() == ErrorKind::Denied => Ok(None),
+                    found => found,
+                }
+            };
+            found = query(visitor, "find the topic's schema", finding).await?;
         }
+        let sample = match (part, &found) {
+            (RecordPart::Value, Some(_)) => return Ok(found),
+            (RecordPart::Key, Some(_)) => cluster.sample(topic, SampleDepth::Keys).await?,
+            // The write reports an unavailable partition.
+            (_, None) => cluster.sample(topic, SampleDepth::Values).await.unwrap_or_default(),
+        };
+        let followed = TopicSchema::follow(found, client.as_ref(), &topic.name, part, &sample);
+        query(visitor, "load the schema of the topic's keys", Box::pin(followed)).await
     }
 
     /// Loads the latest version of a subject, or else a version of the topic's subject by its schema ID.

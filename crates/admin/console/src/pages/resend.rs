@@ -7,8 +7,6 @@ use std::time::Duration;
 use axum::extract::{Form, Path, Query};
 use klamm_metadata::TopicImage;
 use klamm_record_text::{Field, Format, as_text};
-use klamm_registry_client::ErrorKind;
-use klamm_schema::Envelope;
 use serde::de::IgnoredAny;
 
 use super::header_text::{Header, format_header};
@@ -17,11 +15,10 @@ use super::produce::{self, Original, RecordForm};
 use super::{FormResult, PageResult, Visit, finish_form};
 use crate::cluster::Cluster;
 use crate::cluster::message::RecordLimits;
-use crate::cluster::schemas::query;
 use crate::decoding::{RecordPart, UndecodedPayloads};
 use crate::failure::Failure;
 use crate::render::indent_json;
-use crate::visitor::{Permission, Visitor};
+use crate::visitor::Permission;
 
 pub(crate) async fn page(
     Visit(console, visitor): Visit,
@@ -70,42 +67,6 @@ pub(crate) async fn submit(
     finish_form(produced, |failure| {
         produce::form(&console.cluster, &visitor, &topic, &edited, Some(&original), failure)
     })
-}
-
-/// Rejects unedited bytes that the deserializers of another topic could not read. Like `klamm produce`, it accepts them if the
-/// visitor may not read the subject.
-pub(super) async fn check_schema(
-    cluster: &Cluster,
-    visitor: &Visitor,
-    topic: &str,
-    part: RecordPart,
-    bytes: &[u8],
-    headers: &[Header],
-) -> Result<(), Failure> {
-    let Ok(client) = cluster.registry_client(visitor) else {
-        return Ok(());
-    };
-    let subject = part.subject(topic);
-    let header = headers.iter().rfind(|(name, _)| name == part.header_name());
-    let envelope = Envelope::parse(header.and_then(|(_, value)| value.as_deref()), bytes);
-    let fits = async {
-        match client.versions(&subject).await {
-            Err(error) if !error.is_unavailable() => return Ok(true),
-            versions => versions?,
-        };
-        let Some(envelope) = envelope else { return Ok(false) };
-        match client.versions_with(envelope.id, &subject).await {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
-            versions => Ok(versions?.iter().any(|version| version.subject == subject)),
-        }
-    };
-    if query(visitor, "check the destination's schema", fits).await? {
-        return Ok(());
-    }
-    Err(Failure::invalid(format!(
-        "The {part} has no schema of the subject {subject}. To encode it, enter that subject in the form. To send the bytes \
-         unchanged, use klamm copy with --{part}-format text."
-    )))
 }
 
 async fn read(

@@ -18,7 +18,7 @@ use super::section::Section;
 use crate::config_overrides::{VisibleOverrides, read_overrides};
 use crate::failure::{Failure, Outcome};
 use crate::topic_scan::list_config_resources;
-use crate::verbs::retention::describe_deletions;
+use crate::verbs::retention::{describe_default_deletions, describe_deletions};
 
 /// The configs that the file specifies for one resource, and those that the resource has.
 pub(super) struct ConfigComparison<'a> {
@@ -291,10 +291,19 @@ async fn change_configs(
         "set {} for {subject}",
         Vec::from_iter(changes.iter().map(describe)).join(", ")
     );
-    if scope == Scope::Topic && comparison.affects_live_topics {
-        let losses = describe_deletions(&importer.admin, name, changes).await?;
-        let losses = Vec::from_iter(losses.iter().map(|loss| format!("Topic {name}: {loss}")));
-        let question = format!("Delete the records of {name} that the file's configs do not keep?");
+    if comparison.affects_live_topics {
+        let (losses, topics) = match scope {
+            Scope::Topic => (
+                describe_deletions(&importer.admin, name, changes).await?,
+                format!("Topic {name}"),
+            ),
+            _ => (
+                describe_default_deletions(&importer.admin, changes).await,
+                "Topics with the default".to_owned(),
+            ),
+        };
+        let losses = Vec::from_iter(losses.iter().map(|loss| format!("{topics}: {loss}")));
+        let question = format!("Delete the records that the file's configs of {subject} do not keep?");
         let asks = !losses.is_empty() && !importer.options.is_dry_run && !importer.options.is_confirmed;
         if !journal.confirm(&losses, asks.then_some(&question))? {
             return Ok(journal.failed(section, &change, "it was not confirmed")?);

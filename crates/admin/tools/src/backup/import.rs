@@ -222,8 +222,10 @@ async fn list_surplus(importer: &Importer, backup: &Backup, journal: &mut Journa
     for &section in &importer.options.sections {
         let known = describe_entries(backup, section);
         let mut current = Backup::default();
-        if !known.is_empty() {
-            export::read_section(&importer.admin, section, &importer.inventory.topics, &mut current).await?;
+        if !known.is_empty() || matches!(section, Section::Quotas | Section::Acls) {
+            let read = export::read_section(&importer.admin, section, &importer.inventory.topics, &mut current).await;
+            // An import needs no permission for a section that the file lacks.
+            read.or_else(|error| if known.is_empty() { Ok(()) } else { Err(error) })?;
         }
         describe_entries(&current, section)
             .difference(&known)

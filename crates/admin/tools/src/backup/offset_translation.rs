@@ -231,7 +231,7 @@ fn offset_limit(origin: &Origin, partition: i32, log: LogOffsets, offset: i64) -
 
 const START: &str = "the start of the partition";
 const RESTORED_END: &str = "the end of the restored records";
-const VERIFIED_END: &str = "the end of the verified records";
+pub(super) const VERIFIED_END: &str = "the end of the verified records";
 const OLDER_END: &str = "the end of the records from before the export";
 
 #[cfg(test)]

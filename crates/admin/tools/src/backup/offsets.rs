@@ -13,7 +13,7 @@ use super::groups::list_groups;
 use super::import::Importer;
 use super::inventory::Topics;
 use super::journal::{HAS_OTHER_VALUE, Journal};
-use super::offset_translation::OffsetTranslator;
+use super::offset_translation::{OffsetTranslator, VERIFIED_END};
 use super::section::Section::Offsets;
 use super::topics::PartitionCounts;
 use crate::failure::Outcome;
@@ -239,6 +239,7 @@ impl GroupPlan {
                     .get(&partition)
                     .is_some_and(|(existing, _)| *existing == offset || !importer.options.overwrites);
                 translation
+                    .filter(|(_, position)| !is_kept || *position != Some(VERIFIED_END))
                     .or(is_kept.then_some((offset, None)))
                     .ok_or_else(|| format!("cannot verify that {partition} {UNVERIFIED_RECORDS}"))
             });

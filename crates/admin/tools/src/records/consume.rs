@@ -60,7 +60,12 @@ pub(crate) async fn run(args: &ConsumeArgs, session: &Session, terminal: &mut Te
     } else {
         Ranges::new()
     };
-    let rest = selection.split_for_group(client, &mut ranges, times).await?;
+    if args.has_end() && session.properties.get("auto.offset.reset").is_none() {
+        stored.check_within(&ranges)?;
+    }
+    let rest = selection
+        .split_for_group(client, &mut ranges, times, &stored.offsets)
+        .await?;
     if let Some(count) = selection.tail {
         Tail {
             client,
@@ -91,27 +96,26 @@ pub(crate) async fn run(args: &ConsumeArgs, session: &Session, terminal: &mut Te
             creates_topic: false,
         });
     }
-    print_and_commit(source, printer, selection.max_messages.unwrap_or(u64::MAX), terminal).await?;
-    Box::pin(selection.check_rest(client, &rest, times, terminal)).await
+    print_and_commit(
+        source,
+        &mut printer,
+        selection.max_messages.unwrap_or(u64::MAX),
+        terminal,
+    )
+    .await?;
+    Box::pin(selection.check_rest(session, &rest, &mut printer, terminal)).await
 }
 
 async fn print_and_commit(
     mut source: RecordSource,
-    mut printer: Printer<'_>,
+    printer: &mut Printer<'_>,
     count_max: u64,
     terminal: &mut Terminal<'_>,
 ) -> Outcome {
     let mut signals = terminal.listen_for_signals()?;
     let has_reader = source.is_group() && terminal.handles_signals && pipe::is_output_a_pipe();
     let printing = async {
-        let printed = Box::pin(print_records(
-            &mut source,
-            &mut printer,
-            count_max,
-            &mut signals,
-            terminal,
-        ))
-        .await;
+        let printed = Box::pin(print_records(&mut source, printer, count_max, &mut signals, terminal)).await;
         if has_reader {
             time::sleep(READER_EXIT_TIME).await;
         }
@@ -125,7 +129,7 @@ async fn print_and_commit(
     if has_reader && matches!(outcome, Err(Failure::Done)) {
         source.stop_committing();
         outcome = Err(failure!(
-            "The reader has closed the pipe, so the group did not commit the last records. To take only some, use --max-messages."
+            "The reader has closed the pipe, so the group did not commit the last records. To take only some, replace head with --max-messages."
         ));
     }
     let closing = async {

@@ -114,7 +114,7 @@ pub(crate) async fn run(args: &CopyArgs, session: &Session, terminal: &mut Termi
     let starts = Box::pin(copier.find_starts(&ranges, &stored, terminal)).await?;
     let rest = args
         .selection
-        .split_for_group(client, &mut ranges, copier.times)
+        .split_for_group(client, &mut ranges, copier.times, &stored.offsets)
         .await?;
     let mut source = copier.open_source(&mut ranges, &starts)?;
     let group = args.selection.group.as_deref().filter(|_| !args.dry_run);
@@ -136,7 +136,9 @@ pub(crate) async fn run(args: &CopyArgs, session: &Session, terminal: &mut Termi
     let finished = committed.and(flushed);
     let outcome = match outcome {
         Err(signal @ Failure::Exit(_)) => finished.and(Err(signal)),
-        Ok(()) if finished.is_ok() => Box::pin(args.selection.check_rest(client, &rest, copier.times, terminal)).await,
+        Ok(()) if finished.is_ok() => {
+            Box::pin(args.selection.check_rest(session, &rest, &mut copier.filter, terminal)).await
+        }
         outcome => outcome.and(finished),
     };
     copier.summarize(outcome.is_ok(), terminal).and(outcome)
@@ -169,7 +171,7 @@ impl<'a> Copier<'a> {
     async fn new(
         args: &'a CopyArgs,
         session: &'a Session,
-        destination: Destination<'a>,
+        mut destination: Destination<'a>,
         sender: &'a CopySender,
         source_partition_count: usize,
         terminal: &mut Terminal<'_>,
@@ -177,11 +179,12 @@ impl<'a> Copier<'a> {
         let selection = &args.selection;
         let times = selection.times(terminal)?;
         let filter = selection.record_filter(times)?;
-        let schemas = SchemaMapper::new(selection, session, &args.destination, destination.session);
+        destination.source = Some((session, &selection.topic));
+        let schemas = Box::pin(SchemaMapper::new(selection, session, &mut destination)).await?;
         Ok(Self {
             args,
             session,
-            schemas: Box::pin(schemas).await?,
+            schemas,
             filter: Printer::new(session, selection.formats.formats(), filter, Layout::Nothing, terminal),
             destination,
             sender,
@@ -253,18 +256,7 @@ impl<'a> Copier<'a> {
         if let Some(offset) = selection.checked_offset(ranges)? {
             return Ok(ranges.keys().cloned().zip([offset]).collect());
         }
-        for (partition, offset) in &stored.offsets {
-            if let Some(range) = ranges.get(partition)
-                && !(range.start..=range.end).contains(offset)
-            {
-                bail!(
-                    "The group is at offset {offset} of {partition}, which has the offsets {} to {}. Records were \
-                     deleted before they were copied, or the topic was recreated. To continue, run klamm group seek.",
-                    range.start,
-                    range.end
-                );
-            }
-        }
+        stored.check_within(ranges)?;
         Ok(stored.offsets.clone())
     }
 
@@ -390,7 +382,7 @@ impl<'a> Copier<'a> {
         let advice = match &self.args.selection.group {
             _ if is_complete => "",
             _ if self.args.dry_run => " The check is incomplete.",
-            Some(_) => " To resume, run the command again.",
+            Some(_) => " The next run with this group resumes the copy.",
             None => " The copy is incomplete. Without --group, another run starts over.",
         };
         let [source, destination] = [&self.args.selection.topic, &self.args.destination].map(|topic| printable(topic));

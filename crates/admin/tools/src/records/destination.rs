@@ -9,7 +9,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use klamm_client::{ClientError, ProducerRecord, resource_type};
 use klamm_io::Monotonic;
-use klamm_record_text::{KeyHash, KeyPlacement, SampledTopic, TopicSample};
+use klamm_record_text::{KeyHash, KeyPlacement, SampleDepth, SampledTopic, TopicSample};
 use klamm_types::{ErrorCode, TopicPartition};
 
 use super::find_topic;
@@ -31,6 +31,9 @@ pub(super) struct ReplayArgs {
     /// Hash the keys as Java (murmur2), librdkafka (crc32) or sarama (fnv1a) does [default: as the topic's own keys show]
     #[arg(long, value_name = "HASH", conflicts_with = "keep_partitions", value_parser = one_of(KeyHash::ALL.map(|hash| (hash.name(), hash))))]
     partitioner: Option<KeyHash>,
+    /// Also write encoded keys with a schema version that the topic's keys do not have
+    #[arg(long)]
+    pub(super) mix_key_schemas: bool,
     /// Replace the records' timestamps with the current time
     #[arg(long)]
     new_timestamps: bool,
@@ -43,9 +46,12 @@ pub(super) struct ReplayArgs {
 }
 
 pub(super) struct Destination<'a> {
-    args: &'a ReplayArgs,
+    pub(super) args: &'a ReplayArgs,
     pub(super) session: &'a Session,
-    topic: &'a str,
+    pub(super) topic: &'a str,
+    /// The source of a copy, whose partitioner applies if the topic's own keys leave a choice.
+    pub(super) source: Option<(&'a Session, &'a str)>,
+    sample: Option<(SampleDepth, Result<TopicSample, ClientError>)>,
     /// The number of partitions, which is 0 while the topic does not exist.
     pub(super) partition_count: usize,
     /// The timestamp before which retention deletes a record, or `None` until a record needs it.
@@ -79,6 +85,8 @@ impl<'a> Destination<'a> {
         let configured = session.properties.get("partitioner").map(parse).transpose()?;
         Ok(Self {
             placement: args.partitioner.or(configured).map(KeyPlacement::from),
+            source: None,
+            sample: None,
             configs: None,
             counted_at: client.io().clock.monotonic(),
             args,
@@ -177,6 +185,7 @@ impl<'a> Destination<'a> {
         let key = key.filter(|_| !self.args.keep_partitions || origin.is_none());
         let placed = key
             .zip(self.placement.as_mut())
+            .filter(|(key, placement)| placement.applies_to(key))
             .map(|(key, placement)| placement.place(key, kept, count));
         let explain = |reason| format!("the partition of its key in {topic} is unknown: {reason}; {PLACEMENT_REMEDY}");
         match (placed.transpose().map_err(explain)?, kept) {
@@ -193,19 +202,33 @@ impl<'a> Destination<'a> {
         }
     }
 
-    async fn learn_placement(&self) -> Result<KeyPlacement, Failure> {
+    async fn learn_placement(&mut self) -> Result<KeyPlacement, Failure> {
         if self.partition_count == 1 {
             return Ok(KeyPlacement::default());
         }
-        let sample = read_sample(self.session, self.topic).await.map_err(|error| {
-            let reason = printable(&java::error_message(&error));
-            failure!(
-                "Cannot read {} to find its partitioner ({}); {PLACEMENT_REMEDY}.",
-                self.topic,
-                reason.trim_end_matches('.')
-            )
-        })?;
-        Ok(sample.placement)
+        let explain = |topic: &str, error: &ClientError| {
+            let reason = printable(&java::error_message(error));
+            let reason = reason.trim_end_matches('.');
+            failure!("Cannot read {topic} to find its partitioner ({reason}); {PLACEMENT_REMEDY}.")
+        };
+        let topic = self.topic;
+        let sample = self.sample(SampleDepth::Keys).await;
+        let mut placement = sample.map_err(|error| explain(topic, error))?.placement.clone();
+        if let Some((session, topic)) = self.source.filter(|_| self.args.repartition && placement.is_open()) {
+            let sample = read_sample(session, topic, SampleDepth::Keys).await;
+            placement.prefer(&sample.map_err(|error| explain(topic, &error))?.placement);
+        }
+        Ok(placement)
+    }
+
+    /// Returns the topic's newest records. They are read once per depth.
+    pub(super) async fn sample(&mut self, depth: SampleDepth) -> Result<&TopicSample, &ClientError> {
+        let sample = match self.sample.take().filter(|(known, _)| *known >= depth) {
+            Some(known) => known,
+            None if self.partition_count == 0 => (SampleDepth::Values, Ok(TopicSample::default())),
+            None => (depth, Box::pin(read_sample(self.session, self.topic, depth)).await),
+        };
+        self.sample.insert(sample).1.as_ref()
     }
 
     /// Returns one partition, or else all.
@@ -243,8 +266,8 @@ impl<'a> Destination<'a> {
     }
 }
 
-/// Reads the newest records of a topic, and retries until the call timeout. A topic that does not exist has none.
-pub(super) async fn read_sample(session: &Session, name: &str) -> Result<TopicSample, ClientError> {
+/// Reads the newest records of a topic, and retries a search for keys until the call timeout. A missing topic has no records.
+async fn read_sample(session: &Session, name: &str, depth: SampleDepth) -> Result<TopicSample, ClientError> {
     let brokers = &session.admin.client;
     let clock = &brokers.io().clock;
     let deadline = clock.monotonic().plus(brokers.config().call_timeout);
@@ -266,10 +289,12 @@ pub(super) async fn read_sample(session: &Session, name: &str) -> Result<TopicSa
             id,
             leaders,
         })
-        .read()
+        .read(depth)
         .await
         {
-            Err(error) if error.is_retriable() && clock.monotonic() < deadline => backoff.wait().await,
+            Err(error) if depth == SampleDepth::Keys && error.is_retriable() && clock.monotonic() < deadline => {
+                backoff.wait().await
+            }
             result => return result,
         }
     }

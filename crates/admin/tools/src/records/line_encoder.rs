@@ -11,12 +11,12 @@ use klamm_registry_client::{PayloadEncoder, RecordPart, RegistryClient};
 use klamm_schema::{SchemaId, SchemaType};
 
 use super::decoder::Decoder;
-use super::subjects::{Subjects, find_envelope, find_subjects, follow_keys, payload_mut};
+use super::destination::Destination;
+use super::subjects::{Subjects, check_key, find_envelope, find_subjects, payload_mut};
 use super::{FormatArgs, parse_separator};
 use crate::failure::{Failure, bail};
 use crate::schema_registry::{SchemaChoice, detect_file_type};
 use crate::terminal::{Terminal, printable};
-use crate::verbs::Session;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct EncodingArgs {
@@ -39,8 +39,11 @@ pub(super) struct EncodingArgs {
     #[arg(long, value_name = "FILE", conflicts_with = "key_format", requires = "key_source")]
     key_schema: Option<String>,
     /// The full name of the values' Protobuf message, by default the first one
-    #[arg(long, value_name = "NAME", requires = "schema")]
+    #[arg(long, value_name = "NAME", conflicts_with = "value_format")]
     message: Option<String>,
+    /// Like --message, for the keys [default: that of the topic's keys]
+    #[arg(long, value_name = "NAME", conflicts_with = "key_format", requires = "key_source")]
+    key_message: Option<String>,
     /// Read Avro's JSON encoding, in which a union names its branch and each character of a string is one byte
     #[arg(long, conflicts_with = "json")]
     avro_json: bool,
@@ -52,6 +55,13 @@ impl EncodingArgs {
     /// Returns whether an option determines the bytes of the keys.
     pub(super) fn selects_key_encoding(&self) -> bool {
         self.key_schema.is_some() || self.formats.formats().key != Format::Auto
+    }
+
+    pub(super) fn message_name(&self, part: RecordPart) -> Option<&str> {
+        match part {
+            RecordPart::Key => self.key_message.as_deref(),
+            RecordPart::Value => self.message.as_deref(),
+        }
     }
 
     pub(super) fn headers(&self) -> &[(Bytes, Option<Bytes>)] {
@@ -69,6 +79,7 @@ pub(super) struct LineEncoder<'a> {
     unregistered: Vec<(RecordPart, SchemaChoice, RegistryClient)>,
     /// The topic's schemas for the parts that have neither a selected schema nor a format.
     subjects: Subjects,
+    mixes_key_schemas: bool,
     /// The schemas that JSON records have named.
     named: BTreeMap<(RecordPart, i32), PayloadEncoder>,
     line_number: u64,
@@ -85,11 +96,11 @@ impl<'a> LineEncoder<'a> {
     /// Loads the selected schemas and the topic's own.
     pub(super) async fn new(
         args: &'a EncodingArgs,
-        topic: &'a str,
-        session: &'a Session,
+        destination: &mut Destination<'a>,
         has_values: bool,
         terminal: &mut Terminal<'_>,
     ) -> Result<Self, Failure> {
+        let Destination { session, topic, .. } = *destination;
         let mut decoder = Decoder::new(session);
         let mut selected = BTreeMap::new();
         let mut unregistered = Vec::new();
@@ -121,13 +132,12 @@ impl<'a> LineEncoder<'a> {
         parts.retain(|part| {
             !selected.contains_key(part) && if *part == RecordPart::Key { has_keys } else { has_values }
         });
-        let mut subjects = find_subjects(session, topic, &parts).await?;
-        if let Some(schema) = subjects.remove(&RecordPart::Key) {
-            let schema = match decoder.registry().await {
-                Ok((registry, _)) => follow_keys(session, registry, topic, schema).await?,
-                Err(_) => schema,
-            };
-            subjects.insert(RecordPart::Key, schema);
+        let subjects = find_subjects(destination, &parts).await?;
+        if args.message.is_some()
+            && !selected.contains_key(&RecordPart::Value)
+            && !subjects.contains_key(&RecordPart::Value)
+        {
+            bail!("--message needs a Protobuf schema, but the topic has none. Add --schema.");
         }
         Ok(Self {
             args,
@@ -136,6 +146,7 @@ impl<'a> LineEncoder<'a> {
             selected,
             unregistered,
             subjects,
+            mixes_key_schemas: destination.args.mix_key_schemas,
             named: BTreeMap::new(),
             line_number: 0,
         })
@@ -155,7 +166,9 @@ impl<'a> LineEncoder<'a> {
         let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line);
         let keeps_spaces = match &self.args.key_separator {
             Some(separator) => separator.trim().is_empty(),
-            None => !self.args.json && self.is_plain(RecordPart::Value),
+            None => {
+                !self.args.json && self.is_plain(RecordPart::Value) && !self.subjects.contains_key(&RecordPart::Value)
+            }
         };
         if line.is_empty() || !keeps_spaces && line.trim_ascii().is_empty() {
             return Ok(None);
@@ -188,7 +201,11 @@ impl<'a> LineEncoder<'a> {
             self.topic.clone_into(&mut record.topic);
             record.headers.extend_from_slice(&self.args.header);
             for (part, schema) in &self.subjects {
-                encode_for_subject(&mut record, *part, schema, self.args.avro_json)?;
+                match find_envelope(&record, *part) {
+                    Some(envelope) if !self.mixes_key_schemas => check_key(schema, envelope.id)?,
+                    Some(_) => {}
+                    None => encode_for_subject(&mut record, *part, schema, self.args)?,
+                }
             }
             if self.unregistered.is_empty() {
                 return Ok(EncodedLine {
@@ -207,10 +224,6 @@ impl<'a> LineEncoder<'a> {
             && matches!(self.args.formats.formats().of(part), Format::Auto | Format::Text)
     }
 
-    fn message_name(&self, part: RecordPart) -> Option<&'a str> {
-        self.args.message.as_deref().filter(|_| part == RecordPart::Value)
-    }
-
     fn encode_text(&self, input: Option<&[u8]>) -> Result<ProducerRecord, String> {
         let (key, value) = match self.args.key_separator.as_ref().zip(input) {
             None => (self.args.key.as_deref().map(str::as_bytes), input),
@@ -224,7 +237,12 @@ impl<'a> LineEncoder<'a> {
         };
         let encode = |part, text: &[u8]| {
             let encoded = match self.selected.get(&part) {
-                Some(encoder) => encode_with(encoder, to_utf8(text)?, self.message_name(part), self.args.avro_json),
+                Some(encoder) => encode_with(
+                    encoder,
+                    to_utf8(text)?,
+                    self.args.message_name(part),
+                    self.args.avro_json,
+                ),
                 None if self.is_plain(part) => Ok(text.to_vec()),
                 None => self.args.formats.formats().of(part).encode(to_utf8(text)?),
             };
@@ -268,7 +286,7 @@ impl<'a> LineEncoder<'a> {
                 Some(json) if has_selected_schema || field.schema_id.is_some() => {
                     // The new ID is a prefix, and a header would override it.
                     record.headers.retain(|(name, _)| name != part.header_name());
-                    let message = self.message_name(part).or(field.message.as_deref());
+                    let message = self.args.message_name(part).or(field.message.as_deref());
                     let encoder = Box::pin(self.find_encoder(part, field)).await?;
                     Some(encode_with(encoder, json, message, false).map_err(invalid)?)
                 }
@@ -364,19 +382,23 @@ fn encode_for_subject(
     record: &mut ProducerRecord,
     part: RecordPart,
     schema: &TopicSchema,
-    is_avro_json: bool,
+    args: &EncodingArgs,
 ) -> Result<(), String> {
-    let has_id = find_envelope(record, part).is_some();
-    let Some(payload) = payload_mut(record, part).as_mut().filter(|_| !has_id) else {
+    let Some(payload) = payload_mut(record, part) else {
         return Ok(());
     };
-    let encoded = match &schema.0 {
+    let encoded = match &schema.encoder {
         Ok(encoder) => {
             encoder.check_unencrypted().map_err(|error| error.to_string())?;
-            let encoded = to_utf8(payload).and_then(|json| encode_with(encoder, json, None, is_avro_json));
+            let encoded =
+                to_utf8(payload).and_then(|json| encode_with(encoder, json, args.message_name(part), args.avro_json));
             encoded.map_err(|reason| format!("correct the {part}, which is invalid: {reason}"))
         }
-        Err(reason) => Err(format!("{reason}; use {0} latest or {0} ID", schema_option(part))),
+        Err(reason) if schema.has_subject => Err(format!("{reason}; use {0} latest or {0} ID", schema_option(part))),
+        Err(reason) => Err(format!(
+            "{reason}; use {} ID with a profile that has the registry",
+            schema_option(part)
+        )),
     };
     let explain = |remedy| {
         format!("the topic has a {part} schema; {remedy}, or use --{part}-format text to send the bytes unchanged")

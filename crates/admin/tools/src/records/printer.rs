@@ -37,7 +37,6 @@ pub(super) enum Layout<'a> {
 }
 
 /// The result of formatting one record.
-#[derive(Default)]
 pub(super) struct Formatted {
     pub(super) is_match: bool,
     /// The reason why the key or value was used as raw bytes.
@@ -64,8 +63,21 @@ impl<'a> Printer<'a> {
 
     /// Appends the record's line to `out` if the record matches the filter.
     pub(super) async fn format(&mut self, record: &ConsumedRecord, out: &mut Vec<u8>) -> Result<Formatted, Failure> {
+        let (view, warning) = self.select(record).await?;
+        view.iter().for_each(|view| self.write_line(view, out));
+        Ok(Formatted {
+            is_match: view.is_some(),
+            warning,
+        })
+    }
+
+    /// Returns the decoded record if it matches the filter, and the reason why a part was used as raw bytes.
+    pub(super) async fn select<'r>(
+        &mut self,
+        record: &'r ConsumedRecord,
+    ) -> Result<(Option<RecordView<'r>>, Option<String>), Failure> {
         if !self.filter.accepts_time(record.timestamp) {
-            return Ok(Formatted::default());
+            return Ok((None, None));
         }
         let headers = record.headers.iter().map(|(key, value)| RecordHeader {
             key,
@@ -80,7 +92,7 @@ impl<'a> Printer<'a> {
             value: Field::new(record.value.as_deref()),
             headers: headers.collect(),
         };
-        let mut formatted = Formatted::default();
+        let mut warning = None;
         // The first pass decodes only the parts that the filter reads.
         for is_for_filter in [true, false] {
             if is_for_filter && !self.filter.reads_content() {
@@ -94,22 +106,18 @@ impl<'a> Printer<'a> {
                     match self.decoder.decode(&encoded, view.topic).await {
                         Ok(decoded) => view.set_decoded(part, decoded),
                         Err(error) if error.is_fatal => bail!("{}", explain(record, part, &error.reason)),
-                        Err(error) => formatted.warning = Some(explain(record, part, &error.reason)),
+                        Err(error) => warning = Some(explain(record, part, &error.reason)),
                     }
                 }
             }
             if is_for_filter {
                 self.filter.check_types(&view).map_err(Failure::Message)?;
                 if !self.filter.matches(&view) {
-                    return Ok(formatted);
+                    return Ok((None, warning));
                 }
             }
         }
-        self.write_line(&view, out);
-        Ok(Formatted {
-            is_match: true,
-            ..formatted
-        })
+        Ok((Some(view), warning))
     }
 
     /// Applies the filter, and fails if a part that it reads cannot be decoded.
@@ -117,10 +125,8 @@ impl<'a> Printer<'a> {
         if !self.filter.reads_content() {
             return Ok(self.filter.accepts_time(record.timestamp));
         }
-        let formatted = self.format(record, &mut Vec::new()).await?;
-        formatted
-            .warning
-            .map_or(Ok(formatted.is_match), |warning| Err(Failure::Message(warning)))
+        let (view, warning) = self.select(record).await?;
+        warning.map_or(Ok(view.is_some()), |warning| Err(Failure::Message(warning)))
     }
 
     fn write_line(&self, record: &RecordView<'_>, out: &mut Vec<u8>) {
@@ -243,7 +249,7 @@ fn explain_write_error(error: io::Error) -> Failure {
 
 fn explain(record: &ConsumedRecord, part: RecordPart, reason: &str) -> String {
     printable(&format!(
-        "The {part} at offset {} of {} is not decoded. {reason} To read it without decoding, use --{part}-format hex.",
+        "The {part} at offset {} of {} is not decoded. {reason} For other data, use --{part}-format, such as hex or int64.",
         record.offset, record.partition
     ))
 }

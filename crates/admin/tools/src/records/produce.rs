@@ -69,8 +69,7 @@ pub(crate) async fn run(args: &ProduceArgs, session: &Session, terminal: &mut Te
         encoder = Some(
             Box::pin(LineEncoder::new(
                 &args.encoding,
-                &args.topic,
-                session,
+                &mut destination,
                 !args.tombstone,
                 terminal,
             ))
@@ -273,12 +272,26 @@ impl LineSender<'_> {
         if self.destination.partition_count == 0 {
             return Err(self.destination.describe_absence());
         }
-        let key = self.args.encoding.key.as_deref().unwrap_or_default();
-        let partitions = self.destination.list_partitions(self.args.partition);
         let bytes = encoded.and_then(|record| record.key);
-        for mut record in find_tombstones(self.destination.session, &partitions, key, bytes, terminal).await? {
-            record.headers.extend_from_slice(self.args.encoding.headers());
+        for record in find_tombstones(
+            &self.destination,
+            self.args.partition,
+            &self.args.encoding,
+            bytes,
+            terminal,
+        )
+        .await?
+        {
             self.sink.send(record, 1, terminal).await?;
+        }
+        if self
+            .destination
+            .configs()
+            .await?
+            .is_some_and(|configs| !configs.is_compacted)
+        {
+            terminal
+                .error_line("The topic is not compacted, so it keeps the key's earlier records until they expire.")?;
         }
         Ok(())
     }

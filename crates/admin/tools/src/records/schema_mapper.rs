@@ -8,8 +8,9 @@ use klamm_client::ProducerRecord;
 use klamm_registry_client::{ErrorKind, RecordPart, RegistryClient, RegistryError};
 use klamm_schema::{Schema, SchemaId};
 
+use super::destination::Destination;
 use super::selection::SelectionArgs;
-use super::subjects::{NO_DISCOVERY, Subjects, find_envelope, find_subjects, payload_mut};
+use super::subjects::{NO_DISCOVERY, Subjects, check_key, find_envelope, find_subjects, payload_mut};
 use crate::failure::Failure;
 use crate::verbs::Session;
 
@@ -22,6 +23,7 @@ pub(super) struct SchemaMapper<'a> {
     /// The parts that need a check.
     parts: Vec<RecordPart>,
     subjects: Subjects,
+    mixes_key_schemas: bool,
     mappings: BTreeMap<(RecordPart, SchemaId), Mapping>,
 }
 
@@ -36,11 +38,11 @@ impl<'a> SchemaMapper<'a> {
     pub(super) async fn new(
         selection: &'a SelectionArgs,
         source: &'a Session,
-        topic: &'a str,
-        target: &'a Session,
+        destination: &mut Destination<'a>,
     ) -> Result<Self, Failure> {
+        let (target, topic) = (destination.session, destination.topic);
         let mut parts = selection.formats.automatic_parts();
-        let subjects = find_subjects(target, topic, &parts).await?;
+        let subjects = find_subjects(destination, &parts).await?;
         // Within one registry, every ID stays valid.
         if std::ptr::eq(source, target) {
             parts.retain(|part| subjects.contains_key(part));
@@ -51,6 +53,7 @@ impl<'a> SchemaMapper<'a> {
             registries: None,
             parts,
             subjects,
+            mixes_key_schemas: destination.args.mix_key_schemas,
             mappings: BTreeMap::new(),
         })
     }
@@ -63,6 +66,10 @@ impl<'a> SchemaMapper<'a> {
                 let mapped = self.map_part(record, part).await;
                 let explain = |reason| format!("{reason}; to copy the bytes unchanged, use --{part}-format text");
                 mapped.map_err(explain)?;
+                let schema = self.subjects.get(&part).filter(|_| !self.mixes_key_schemas);
+                if let Some((schema, envelope)) = schema.zip(find_envelope(record, part)) {
+                    check_key(schema, envelope.id)?;
+                }
             }
         }
         Ok(())
@@ -95,24 +102,31 @@ impl<'a> SchemaMapper<'a> {
                 }
                 Ok(())
             }
-            None | Some((_, Mapping::Plain)) if self.subjects.contains_key(&part) => Err(format!(
+            None | Some((_, Mapping::Plain)) if self.has_subject(part) => Err(format!(
                 "the {part} has no schema, but the destination has the subject {}",
                 part.subject(self.topics[1])
+            )),
+            None if self.subjects.contains_key(&part) => Err(format!(
+                "the {part} has no schema ID, but the destination's records have one"
             )),
             _ => Ok(()),
         }
     }
 
+    fn has_subject(&self, part: RecordPart) -> bool {
+        self.subjects.get(&part).is_some_and(|schema| schema.has_subject)
+    }
+
     async fn find_mapping(&mut self, part: RecordPart, id: SchemaId) -> Result<Mapping, String> {
         let [source_subject, subject] = self.topics.map(|topic| part.subject(topic));
-        let has_subject = self.subjects.contains_key(&part);
+        let has_subject = self.has_subject(part);
         let registries = self.find_registries().await?;
         let (source, target) = match registries {
             // Within one cluster, the ID stays valid even if this user cannot see the registry.
             [None, _] if std::ptr::eq(self.sessions[0], self.sessions[1]) => return Ok(Mapping::Same),
             [None, _] => {
                 return Err(format!(
-                    "the {part} seems to have {id}, but the source's registry is unknown; {NO_DISCOVERY}"
+                    "the {part} seems to have {id}, but the source has no known registry; {NO_DISCOVERY}"
                 ));
             }
             [Some(source), target] => (source, target),

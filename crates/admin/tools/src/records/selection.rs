@@ -7,6 +7,7 @@ use klamm_config::Properties;
 use klamm_record_text::{RecordFilter, SearchScope, parse_partitions};
 use klamm_types::{ErrorCode, TopicPartition};
 
+use super::printer::Printer;
 use super::scan::Scan;
 use super::tail::Ranges;
 use super::{FormatArgs, find_topic};
@@ -14,7 +15,7 @@ use crate::failure::{Failure, Outcome, bail, failure};
 use crate::terminal::{Terminal, printable};
 use crate::verbs::Session;
 use crate::verbs::time::parse_instant;
-use crate::{java, properties};
+use crate::{consumer_config, java, properties};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct SelectionArgs {
@@ -137,37 +138,42 @@ impl SelectionArgs {
         client: &Client,
         ranges: &mut Ranges,
         times: Times,
+        positions: &Offsets,
     ) -> Result<Ranges, Failure> {
         let mut rest = Ranges::new();
         if let Some(until_ms) = times.until_ms.filter(|_| self.group.is_some()) {
             let ends = find_offsets_at(client, ranges, until_ms).await?;
             for ((partition, range), end) in ranges.iter_mut().zip(ends.into_values()) {
-                rest.insert(partition.clone(), end..std::mem::replace(&mut range.end, end));
+                let unread = positions.get(partition).map_or(end, |position| end.max(*position));
+                rest.insert(partition.clone(), unread..std::mem::replace(&mut range.end, end));
             }
         }
         Ok(rest)
     }
 
-    /// Fails if the `rest` from [`Self::split_for_group`] has a record before `--until`.
+    /// Fails if the `rest` from [`Self::split_for_group`] has a record that `filter` selects.
     pub(super) async fn check_rest(
         &self,
-        client: &Client,
+        session: &Session,
         rest: &Ranges,
-        times: Times,
+        filter: &mut Printer<'_>,
         terminal: &mut Terminal<'_>,
     ) -> Outcome {
         if rest.is_empty() || self.max_messages.is_some() {
             return Ok(());
         }
-        let mut scan = Scan::new(client, rest, IsolationLevel::ReadUncommitted, terminal);
+        let isolation = consumer_config::from_properties(&self.client_properties(session))?.isolation;
+        let mut scan = Scan::new(&session.admin.client, rest, isolation, terminal);
         while let Some(records) = scan.next(terminal).await? {
-            if let Some(record) = records.iter().find(|record| Some(record.timestamp) < times.until_ms) {
-                bail!(
-                    "The group has stopped at the first record after --until, but offset {} of {} is older and was not read. \
+            for record in &records {
+                if filter.matches(record).await? {
+                    bail!(
+                        "The group has stopped at the first record after --until, but offset {} of {} is older and was not read. \
                      Continue with a later time, or without --until.",
-                    record.offset,
-                    record.partition
-                );
+                        record.offset,
+                        record.partition
+                    );
+                }
             }
         }
         Ok(())

@@ -7,7 +7,8 @@ use klamm_client::Admin;
 use klamm_types::TopicPartition;
 
 use super::selection::SelectionArgs;
-use crate::failure::{Failure, bail};
+use super::tail::Ranges;
+use crate::failure::{Failure, Outcome, bail};
 use crate::terminal::printable;
 
 pub(super) struct StoredPosition {
@@ -17,28 +18,25 @@ pub(super) struct StoredPosition {
 }
 
 impl StoredPosition {
-    /// Reads the offsets of `--group`. Offsets that an application or `klamm group seek` has committed suit every run.
+    /// Reads the offsets of `--group`. Offsets that an application or `klamm group seek` has committed suit every run, and
+    /// those of a run without a filter suit every run with its destination.
     pub(super) async fn read(
         admin: &Admin,
         selection: &SelectionArgs,
         destination: Option<String>,
     ) -> Result<Self, Failure> {
-        let purpose = Vec::from_iter(selection.describe_filter().into_iter().chain(destination));
-        let checksum = crc_fast::crc32_iscsi(purpose.join("\n").as_bytes());
+        let checksum = |text: String| format!(" {:08x}", crc_fast::crc32_iscsi(text.as_bytes()));
+        let unfiltered = PREFIX.to_owned() + &checksum(destination.unwrap_or_default());
         let mut stored = Self {
             offsets: BTreeMap::new(),
-            metadata: if purpose.is_empty() {
-                String::new()
-            } else {
-                format!("{PREFIX}{checksum:08x}")
-            },
+            metadata: unfiltered.clone() + &selection.describe_filter().map(checksum).unwrap_or_default(),
         };
         let Some(group) = &selection.group else {
             return Ok(stored);
         };
         let committed = admin.committed_with_metadata(group).await?.into_iter();
         for (partition, (committed, metadata)) in committed.filter(|(tp, _)| *tp.topic == *selection.topic) {
-            if metadata.starts_with(PREFIX) && metadata != stored.metadata {
+            if metadata.starts_with(PREFIX) && metadata != stored.metadata && metadata != unfiltered {
                 bail!(
                     "Group {} holds the position of a run with another filter or destination, so this run would skip records. \
                      Use a new group, or set the position with klamm group seek.",
@@ -49,6 +47,23 @@ impl StoredPosition {
         }
         Ok(stored)
     }
+
+    /// Fails if records were deleted before the group read them.
+    pub(super) fn check_within(&self, ranges: &Ranges) -> Outcome {
+        for (partition, offset) in &self.offsets {
+            if let Some(range) = ranges.get(partition)
+                && !(range.start..=range.end).contains(offset)
+            {
+                bail!(
+                    "The group is at offset {offset} of {partition}, which has the offsets {} to {}. Records were \
+                     deleted before they were read, or the topic was recreated. To continue, run klamm group seek.",
+                    range.start,
+                    range.end
+                );
+            }
+        }
+        Ok(())
+    }
 }
 
-const PREFIX: &str = "klamm selection ";
+const PREFIX: &str = "klamm selection";

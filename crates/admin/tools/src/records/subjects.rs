@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use klamm_client::ProducerRecord;
 use klamm_io::time;
-use klamm_record_text::TopicSchema;
+use klamm_record_text::{SampleDepth, TopicSchema};
 use klamm_registry_client::{RecordPart, RegistryClient};
-use klamm_schema::Envelope;
+use klamm_schema::{Envelope, SchemaId};
 
-use super::destination::read_sample;
+use super::destination::Destination;
 use crate::failure::{Failure, bail};
 use crate::terminal::printable;
 use crate::verbs::Session;
@@ -17,63 +17,89 @@ use crate::verbs::Session;
 /// The schema of each part that has one.
 pub(super) type Subjects = BTreeMap<RecordPart, TopicSchema>;
 
-/// Looks up the subjects of `parts`. An outage of the registry is an error. If this user cannot find, reach or read the registry,
+/// Finds the schemas of `parts`. An outage of the registry is an error. If this user cannot find, reach or read the registry,
 /// the topic's records show whether it has schemas.
-pub(super) async fn find_subjects(session: &Session, topic: &str, parts: &[RecordPart]) -> Result<Subjects, Failure> {
-    let mut subjects = Subjects::new();
+pub(super) async fn find_subjects(
+    destination: &mut Destination<'_>,
+    parts: &[RecordPart],
+) -> Result<Subjects, Failure> {
+    let Destination { session, topic, .. } = *destination;
     if parts.is_empty() {
-        return Ok(subjects);
+        return Ok(Subjects::new());
     }
     let options = Vec::from_iter(parts.iter().map(|part| format!("--{part}-format text"))).join(" ");
-    // The result is `Ok(Some(reason))` in an outage.
-    let lookup = async {
-        if let Some(registry) = session.find_registry().await? {
-            for part in parts {
-                match TopicSchema::find(&registry, topic, *part).await {
-                    Err(error) if error.is_unavailable() => return Ok(Some(error.to_string())),
-                    latest => subjects.extend(latest?.map(|schema| (*part, schema))),
-                }
-            }
-        }
-        Ok::<_, Failure>(None)
-    };
-    let found = time::timeout(LOOKUP_TIMEOUT, Box::pin(lookup)).await;
     let unchecked = format!("Cannot check whether topic {topic} has a schema");
-    let reason = match found.unwrap_or_else(|_| Ok(Some("the registry did not respond".to_owned()))) {
-        Ok(None) => return Ok(subjects),
-        Ok(Some(reason)) => bail!(
+    let lookup = time::timeout(LOOKUP_TIMEOUT, Box::pin(look_up(session, topic, parts))).await;
+    let reason = match lookup.unwrap_or_else(|_| Ok(Err("the registry did not respond".to_owned()))) {
+        Ok(Ok((registry, subjects))) => return Box::pin(follow_records(destination, registry, parts, subjects)).await,
+        Ok(Err(reason)) => bail!(
             "{}. Repeat the command, or pass {options} to send the bytes unchecked.",
             printable(&format!("{unchecked}: {reason}"))
         ),
         Err(failure) if failure.is_cluster_denial() => NO_DISCOVERY.to_owned(),
         Err(failure) => failure.to_string().trim_end_matches('.').to_owned(),
     };
-    let Ok(sample) = Box::pin(read_sample(session, topic)).await else {
+    let Ok(sample) = destination.sample(SampleDepth::Values).await else {
         bail!(
             "{}. To send the bytes unchecked, pass {options}.",
             printable(&format!("{unchecked}, or read its records: {reason}"))
         );
     };
-    for part in parts
+    let with_ids = parts
         .iter()
-        .filter(|part| sample.schema_ids(**part).iter().any(Option::is_some))
-    {
-        subjects.insert(*part, TopicSchema(Err(reason.clone())));
+        .filter(|part| sample.schema_ids(**part).iter().any(Option::is_some));
+    Ok(with_ids
+        .map(|part| (*part, TopicSchema::unknown(reason.clone())))
+        .collect())
+}
+
+/// Loads the latest versions. The inner error is the reason for an outage.
+async fn look_up(
+    session: &Session,
+    topic: &str,
+    parts: &[RecordPart],
+) -> Result<Result<(Option<RegistryClient>, Subjects), String>, Failure> {
+    let mut subjects = Subjects::new();
+    let registry = session.find_registry().await?;
+    for (registry, part) in registry.iter().cycle().zip(parts) {
+        match TopicSchema::find(registry, topic, *part).await {
+            Err(error) if error.is_unavailable() => return Ok(Err(error.to_string())),
+            latest => subjects.extend(latest?.map(|schema| (*part, schema))),
+        }
+    }
+    Ok(Ok((registry, subjects)))
+}
+
+async fn follow_records(
+    destination: &mut Destination<'_>,
+    registry: Option<RegistryClient>,
+    parts: &[RecordPart],
+    mut subjects: Subjects,
+) -> Result<Subjects, Failure> {
+    let topic = destination.topic;
+    for &part in parts {
+        let depth = match (part, subjects.contains_key(&part)) {
+            (RecordPart::Value, true) => continue,
+            (RecordPart::Key, true) => SampleDepth::Keys,
+            (_, false) => SampleDepth::Values,
+        };
+        let found = subjects.remove(&part);
+        let schema = match destination.sample(depth).await {
+            Ok(sample) => TopicSchema::follow(found, registry.as_ref(), topic, part, sample).await?,
+            // A user who may only write can use a topic without a subject.
+            Err(error) => found.map(|mut schema| {
+                schema.encoder = Err(format!("its keys cannot be read to find their version ({error})"));
+                schema
+            }),
+        };
+        subjects.extend(schema.map(|schema| (part, schema)));
     }
     Ok(subjects)
 }
 
-/// Switches the keys' schema to the version that the topic's keys have.
-pub(super) async fn follow_keys(
-    session: &Session,
-    registry: &RegistryClient,
-    topic: &str,
-    schema: TopicSchema,
-) -> Result<TopicSchema, Failure> {
-    Ok(match Box::pin(read_sample(session, topic)).await {
-        Ok(sample) => schema.follow_keys(registry, topic, &sample).await?,
-        Err(error) => TopicSchema(Err(format!("its keys cannot be read to find their version ({error})"))),
-    })
+pub(super) fn check_key(schema: &TopicSchema, id: SchemaId) -> Result<(), String> {
+    let checked = schema.check_key(id);
+    checked.map_err(|reason| format!("{reason}; if that is acceptable, add --mix-key-schemas"))
 }
 
 /// Finds the schema ID in the header or the prefix of a key or value.

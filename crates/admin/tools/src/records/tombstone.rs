@@ -1,32 +1,34 @@
-//! Finds the records that `klamm produce --tombstone` must write. Compaction compares the bytes of keys within one partition, so
-//! each stored form of the key needs a tombstone in each partition that has it.
-
-use std::collections::{BTreeMap, BTreeSet};
+//! Finds the records that `klamm produce --tombstone` must write.
 
 use bytes::Bytes;
 use klamm_client::{IsolationLevel, ProducerRecord};
-use klamm_record_text::{Format, RecordFilter, SearchScope, TopicFormats};
+use klamm_record_text::{Format, KeyOccurrences, NoSingleKey, RecordFilter, SearchScope, StoredKey, TopicFormats};
 use klamm_registry_client::RecordPart;
-use klamm_types::TopicPartition;
 
+use super::destination::Destination;
+use super::line_encoder::EncodingArgs;
 use super::printer::{Layout, Printer};
 use super::scan::Scan;
 use super::selection::list_ranges;
-use super::subjects::find_envelope;
-use crate::failure::{Failure, bail};
+use crate::failure::{Failure, failure};
 use crate::terminal::{Terminal, printable};
-use crate::verbs::Session;
 
-/// Returns the tombstones for `key`, which matches like `klamm consume --key` unless its exact `bytes` are known.
+/// Returns the tombstones for `--key`, which matches like `klamm consume --key` unless its exact `bytes` are known.
 pub(super) async fn find_tombstones(
-    session: &Session,
-    partitions: &[TopicPartition],
-    key: &str,
+    destination: &Destination<'_>,
+    partition: Option<i32>,
+    args: &EncodingArgs,
     bytes: Option<Bytes>,
     terminal: &mut Terminal<'_>,
 ) -> Result<Vec<ProducerRecord>, Failure> {
-    let client = &session.admin.client;
-    let ranges = list_ranges(client, partitions, IsolationLevel::ReadUncommitted).await?;
+    let key = args.key.as_deref().unwrap_or_default();
+    let client = &destination.session.admin.client;
+    let ranges = list_ranges(
+        client,
+        &destination.list_partitions(partition),
+        IsolationLevel::ReadUncommitted,
+    )
+    .await?;
     let (filter, format) = match &bytes {
         Some(bytes) => (RecordFilter::for_key_bytes(bytes), Format::Text),
         None if key.is_empty() => (RecordFilter::for_key_bytes(b""), Format::Text),
@@ -36,39 +38,37 @@ pub(super) async fn find_tombstones(
         key: format,
         value: Format::Text,
     };
-    let mut matcher = Printer::new(session, formats, filter, Layout::Nothing, terminal);
+    let mut matcher = Printer::new(destination.session, formats, filter, Layout::Nothing, terminal);
     let mut scan = Scan::new(client, &ranges, IsolationLevel::ReadUncommitted, terminal);
-    let mut tombstones = BTreeMap::new();
+    let mut occurrences = KeyOccurrences::new(args.message_name(RecordPart::Key));
     while let Some(records) = scan.next(terminal).await? {
-        for mut record in records {
-            if matcher.matches(&record).await? {
-                record.headers.retain(|(name, _)| name == RecordPart::Key.header_name());
-                let tombstone = ProducerRecord {
-                    topic: record.partition.topic.to_string(),
-                    partition: Some(record.partition.partition.0),
-                    key: record.key.clone(),
-                    headers: record.headers,
-                    ..ProducerRecord::default()
-                };
-                tombstones.insert((tombstone.partition, record.key), tombstone);
-            }
+        for record in &records {
+            let (view, warning) = matcher.select(record).await?;
+            view.map(|view| occurrences.add(&view));
+            warning.into_iter().for_each(|reason| occurrences.add_undecoded(reason));
         }
     }
-    // The versions of a schema encode one key, whereas the text 42 and the number 42 are two.
-    let reading = |record: &ProducerRecord| {
-        record
-            .key
-            .clone()
-            .filter(|_| find_envelope(record, RecordPart::Key).is_none())
-    };
     let key = printable(key);
-    match BTreeSet::from_iter(tombstones.values().map(reading)).len() {
-        0 => bail!(
+    let stored_keys = occurrences.finish().map_err(|reason| match reason {
+        NoSingleKey::Absent => failure!(
             "No record has the key {key}, so no tombstone was sent. To see the keys, run klamm consume with --json."
         ),
-        1 => Ok(tombstones.into_values().collect()),
-        _ => {
-            bail!("Different keys match {key}, so no tombstone was sent. Select one with --key-format or --key-schema.")
+        NoSingleKey::Several => failure!(
+            "Different keys match {key}, so no tombstone was sent. Select one with --key-format, --key-schema or --key-message."
+        ),
+        NoSingleKey::Undecoded(reason) => failure!("No tombstone was sent. {reason}"),
+    })?;
+    let to_tombstone = |key: StoredKey| {
+        let header = key
+            .schema_header
+            .map(|id| (RecordPart::Key.header_name().into(), Some(id.into())));
+        ProducerRecord {
+            topic: destination.topic.to_owned(),
+            partition: Some(key.partition),
+            key: Some(key.bytes.into()),
+            headers: header.into_iter().chain(args.headers().iter().cloned()).collect(),
+            ..ProducerRecord::default()
         }
-    }
+    };
+    Ok(stored_keys.into_iter().map(to_tombstone).collect())
 }

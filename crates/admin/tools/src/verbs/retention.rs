@@ -33,6 +33,24 @@ pub(crate) async fn describe_deletions(
     Ok(sentences)
 }
 
+/// Like [`describe_deletions`], for the broker configs from which topics inherit these values.
+pub(crate) async fn describe_default_deletions(admin: &Admin, changes: &[(String, Option<String>)]) -> Vec<String> {
+    let mut sentences = Vec::new();
+    for (name, value) in changes {
+        let key = name.strip_prefix("log.").filter(|key| KEYS.contains(key));
+        let Some((key, new)) = key.zip(value.as_ref()) else {
+            continue;
+        };
+        sentences.extend(match Box::pin(read_default(admin, key)).await {
+            Some(old) => describe_change(key, &old, new),
+            None => Some(format!(
+                "This can delete records, because the current value of {name} is unknown."
+            )),
+        });
+    }
+    sentences
+}
+
 fn describe_change(key: &str, old: &str, new: &str) -> Option<String> {
     if key == "cleanup.policy" {
         let adds_policy = new.split(',').any(|policy| !old.contains(policy.trim()));

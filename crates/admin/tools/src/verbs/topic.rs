@@ -262,13 +262,12 @@ async fn create(admin: &Admin, args: &CreateArgs, output: &mut Output<'_, '_>) -
 }
 
 fn describe_missing_margin(topic: &CreatableTopicResult) -> Option<String> {
-    let entry = topic
-        .configs
-        .iter()
-        .flatten()
-        .find(|entry| entry.name == "min.insync.replicas")?;
-    let min_isr: i16 = entry.value.as_deref()?.parse().ok()?;
-    let (name, factor) = (&topic.name, topic.replication_factor);
+    let entry = topic.configs.iter().flatten().find(|entry| entry.name == MIN_ISR)?;
+    describe_margin(&topic.name, topic.replication_factor, entry.value.as_deref()?)
+}
+
+fn describe_margin(name: &str, factor: i16, min_isr: &str) -> Option<String> {
+    let min_isr: i16 = min_isr.parse().ok()?;
     (factor <= min_isr).then(|| {
         format!(
             "Topic {name} has the replication factor {factor} and min.insync.replicas={min_isr}, so a partition rejects writes \
@@ -296,6 +295,9 @@ async fn alter(session: &Session, args: &AlterArgs, output: &mut Output<'_, '_>)
     );
     changes.extend(args.unset.iter().map(|key| (key.clone(), None)));
     Box::pin(confirm_losses(session, args, &found, &changes, output.terminal)).await?;
+    // A higher minimum would block writes until the new replicas have caught up.
+    let needs_replicas = |(key, _): &mut (String, _)| key == MIN_ISR && args.replicas > Some(lowest_factor(&found));
+    let late_changes = Vec::from_iter(changes.extract_if(.., needs_replicas));
     // The configs come first, because adding partitions cannot be undone.
     if !changes.is_empty() {
         admin
@@ -334,8 +336,45 @@ async fn alter(session: &Session, args: &AlterArgs, output: &mut Output<'_, '_>)
                 .error_line("The other changes were applied, but that of the replication factor is incomplete.")?;
         }
         changed?;
+        Box::pin(finish_resize(admin, name, factor, &late_changes, output.terminal)).await?;
     }
     output.print_results("Altered", "topic", vec![(name.clone(), Ok(()))])
+}
+
+fn lowest_factor(found: &[MetadataResponseTopic]) -> i16 {
+    let partitions = found.iter().flat_map(|topic| &topic.partitions);
+    partitions
+        .map(|partition| partition.replica_nodes.len() as i16)
+        .min()
+        .unwrap_or(0)
+}
+
+/// Applies the configs that have waited for new replicas, and reports a missing margin.
+async fn finish_resize(
+    admin: &Admin,
+    name: &str,
+    factor: i16,
+    changes: &[(String, Option<String>)],
+    terminal: &mut Terminal<'_>,
+) -> Outcome {
+    if !changes.is_empty() {
+        admin
+            .alter_configs(resource_type::TOPIC, name, changes)
+            .await
+            .map_err(explain_change)?;
+    }
+    let min_isr = match changes.last() {
+        Some((_, value @ Some(_))) => value.clone(),
+        _ => {
+            let entries = admin.describe_configs(resource_type::TOPIC, name, false).await?;
+            entries
+                .into_iter()
+                .find(|entry| entry.name == MIN_ISR)
+                .and_then(|entry| entry.value)
+        }
+    };
+    let note = min_isr.and_then(|min_isr| describe_margin(name, factor, &min_isr));
+    Ok(note.map_or(Ok(()), |note| terminal.error_line(note))?)
 }
 
 /// Names the cluster, and asks before a change that deletes records or replicas.
@@ -387,6 +426,7 @@ fn parse_config(text: &str) -> Result<(String, String), String> {
     Ok((key.trim().to_owned(), units::to_plain_value(key.trim(), value.trim())?))
 }
 
+const MIN_ISR: &str = "min.insync.replicas";
 const LIST: Columns<'_> = &[
     ("TOPIC", "name"),
     ("PARTITIONS", "partitionCount"),

@@ -26,8 +26,11 @@ pub(crate) use model::AvroSchema;
 impl AvroSchema {
     /// Returns whether the schema is `bytes`, whose values Confluent's serializers write without a length.
     pub(crate) fn is_raw_bytes(&self) -> bool {
-        let root = &self[self.root];
-        matches!(root.kind, Kind::Primitive(Primitive::Bytes)) && root.logical.is_none()
+        self.is_bytes() && self[self.root].logical.is_none()
+    }
+
+    pub(crate) fn is_bytes(&self) -> bool {
+        matches!(self[self.root].kind, Kind::Primitive(Primitive::Bytes))
     }
 
     pub(crate) fn has_fixed_types(&self) -> bool {

@@ -9,6 +9,7 @@ mod decoder;
 mod descriptor_reader;
 mod descriptor_writer;
 mod encoder;
+mod field_path;
 mod linker;
 mod model;
 mod normalizer;
@@ -37,7 +38,7 @@ use crate::limits::PAYLOAD_DEPTH_MAX;
 use crate::wire_format::Payload;
 use crate::{Budget, EncodedPayload, Incompatibility, ResolvedReference, SchemaError, Strictness};
 
-pub use self::model::to_camel_case;
+pub use self::field_path::FieldPath;
 
 pub(crate) struct ProtobufSchema {
     file: File,
@@ -76,6 +77,10 @@ impl ProtobufSchema {
     fn select_message(&self, payload: Payload<'_>) -> Result<&Message, String> {
         let selected = payload.indexes().try_fold(&self.main_file().body, select_nested);
         selected.ok_or_else(|| "the message indexes select no message type of the schema".to_owned())
+    }
+
+    pub(crate) fn find_field(&self, message: &str, names: &[&str]) -> Option<FieldPath> {
+        Some(FieldPath::resolve(self.link_message(message).ok()?.1, names))
     }
 
     fn link_message(&self, full_name: &str) -> Result<(&LinkedTypes, MessageDescriptor), String> {

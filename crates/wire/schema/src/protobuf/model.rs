@@ -256,7 +256,7 @@ pub(super) fn scalar_name(scalar: Type) -> String {
 }
 
 /// Removes each underscore and capitalizes the character after it.
-pub fn to_camel_case(name: &str) -> String {
+pub(super) fn to_camel_case(name: &str) -> String {
     let mut words = name.split('_');
     let mut result = words.next().unwrap_or_default().to_owned();
     for mut characters in words.map(str::chars) {
