@@ -126,7 +126,7 @@ impl<'a> SchemaMapper<'a> {
             [None, _] if std::ptr::eq(self.sessions[0], self.sessions[1]) => return Ok(Mapping::Same),
             [None, _] => {
                 return Err(format!(
-                    "the {part} seems to have {id}, but the source has no known registry; {NO_DISCOVERY}"
+                    "the {part} seems to have {id}, but the source's registry is unknown; {NO_DISCOVERY}"
                 ));
             }
             [Some(source), target] => (source, target),
