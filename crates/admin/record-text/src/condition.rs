@@ -189,7 +189,9 @@ impl Condition {
 
     /// Returns the expected kind of operand, unless the operand has it.
     fn check_protobuf_type(&self, found: &FieldPath) -> Option<&'static str> {
-        let (type_name, depth) = found.time_type?;
+        let Some((type_name, depth)) = found.time_type else {
+            return found.find_mismatch(&self.operand);
+        };
         let expected = if type_name == "Duration" {
             time_value::DURATION
         } else {

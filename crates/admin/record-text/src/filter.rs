@@ -12,7 +12,7 @@ use klamm_schema::{SchemaId, SchemaType};
 use parking_lot::Mutex;
 
 use crate::condition::Condition;
-use crate::json_text::is_equivalent;
+use crate::json_text::{is_equivalent, members};
 use crate::{DecodedPayload, Field, Format, RecordView, as_text, unescape_json};
 
 /// The conditions that a record must meet. The default matches every record.
@@ -31,6 +31,8 @@ pub struct RecordFilter {
     /// The key as the user has typed it, or `None` if a key must have exactly the bytes in `keys`.
     key_text: Option<String>,
     normalized_keys: Mutex<NormalizedKeys>,
+    /// Whether a decoded key also matches if it lacks members of the wanted one.
+    accepts_fewer_members: bool,
 }
 
 /// The decoded form of the wanted key in each schema and Protobuf message, or `None` where it is invalid.
@@ -66,6 +68,14 @@ impl RecordFilter {
             scope,
             key_text: Some(key.to_owned()),
             ..Self::default()
+        }
+    }
+
+    /// Matches a key, and each key that may be an older version of it.
+    pub fn for_key_versions(key: &str) -> Self {
+        Self {
+            accepts_fewer_members: true,
+            ..Self::new(key, "", SearchScope::Keys)
         }
     }
 
@@ -151,6 +161,9 @@ impl RecordFilter {
         };
         if decoded.format == SchemaType::Json.title() {
             return is_equivalent(text, &String::from_utf8_lossy(&decoded.content), JSON_DEPTH_MAX);
+        }
+        if self.accepts_fewer_members && has_members_of(text, &String::from_utf8_lossy(&decoded.content)) {
+            return true;
         }
         let mut normalized = self.normalized_keys.lock();
         if normalized.len() == NORMALIZED_KEYS_MAX {
@@ -280,6 +293,12 @@ fn is_same_json(first: &[u8], second: &[u8]) -> bool {
     starts_like_json(first)
         && compact_json(&unescape_json(first, |_| true)).eq(compact_json(&unescape_json(second, |_| true)))
         && parse(first).is_some_and(|value| Some(value) == parse(second))
+}
+
+fn has_members_of(json: &str, part: &str) -> bool {
+    let has =
+        |name: &str, value| members(json).any(|other| other.0 == name && is_equivalent(other.1, value, JSON_DEPTH_MAX));
+    part.starts_with('{') && members(part).all(|(name, value)| has(&name, value))
 }
 
 fn starts_like_json(bytes: &[u8]) -> bool {

@@ -5,15 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_registry_client::RecordPart;
 
-use crate::RecordView;
+use crate::{DecodedPayload, RecordFilter, RecordView, SearchScope};
 
-#[derive(Default)]
 pub struct KeyOccurrences {
+    filter: RecordFilter,
     /// The only Protobuf message to accept, or `None` for all.
     message: Option<String>,
     found: BTreeMap<Reading, BTreeSet<StoredKey>>,
     /// The reason why a key of the topic could not be decoded.
     undecoded: Option<String>,
+    /// A matching key with a schema.
+    example: Option<DecodedPayload>,
+    /// The keys that lack members of the wanted one, with their content. They match if those members have their defaults.
+    shorter: BTreeMap<StoredKey, String>,
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -42,14 +46,19 @@ enum Reading {
 }
 
 impl KeyOccurrences {
-    pub fn new(message: Option<&str>) -> Self {
+    /// `key` is the text that the user has typed, or `None` if the caller compares exact bytes.
+    pub fn new(key: Option<&str>, message: Option<&str>) -> Self {
         Self {
+            filter: RecordFilter::new(key.unwrap_or_default(), "", SearchScope::Keys),
             message: message.map(|name| name.trim_start_matches('.').to_owned()),
-            ..Self::default()
+            found: BTreeMap::new(),
+            undecoded: None,
+            example: None,
+            shorter: BTreeMap::new(),
         }
     }
 
-    /// Adds a record whose key matches, and is decoded if it has a schema. Returns whether it can have other stored forms.
+    /// Adds a record that [`RecordFilter::for_key_versions`] accepts, with its key decoded. Returns whether it can have other stored forms.
     pub fn add(&mut self, record: &RecordView<'_>) -> bool {
         let bytes = record.key.bytes.unwrap_or_default().to_vec();
         let decoded = record.key.decoded.as_ref();
@@ -61,11 +70,23 @@ impl KeyOccurrences {
             }
         };
         let has_versions = matches!(reading, Reading::Schema(_));
-        self.found.entry(reading).or_default().insert(StoredKey {
+        let stored = StoredKey {
             partition: record.partition,
             bytes,
             schema_header: record.schema_header(RecordPart::Key).map(<[u8]>::to_vec),
-        });
+        };
+        match decoded.filter(|_| has_versions) {
+            Some(decoded) if !self.filter.accepts_key(&record.key) => {
+                drop(self.shorter.insert(stored, decoded.to_text()))
+            }
+            decoded => {
+                self.example = self
+                    .example
+                    .take()
+                    .or_else(|| decoded.map(|decoded| (**decoded).clone()));
+                self.found.entry(reading).or_default().insert(stored);
+            }
+        }
         has_versions
     }
 
@@ -75,6 +96,10 @@ impl KeyOccurrences {
 
     /// Returns at least one stored key.
     pub fn finish(mut self) -> Result<Vec<StoredKey>, NoSingleKey> {
+        if let Some((example, keys)) = self.example.as_ref().zip(self.found.values_mut().next()) {
+            let is_same = |(_, json): &(StoredKey, String)| example.normalize(json).as_ref() == Some(&example.content);
+            keys.extend(self.shorter.into_iter().filter(is_same).map(|(key, _)| key));
+        }
         match (self.found.pop_first(), self.undecoded) {
             _ if !self.found.is_empty() => Err(NoSingleKey::Several),
             // Binary keys, such as large numbers, can look like a schema ID.

@@ -13,7 +13,7 @@ use klamm_registry_client::RecordPart;
 use klamm_schema::{Envelope, SchemaId};
 use klamm_types::{ErrorCode, TopicPartition, Uuid};
 
-use crate::{KeyPlacement, RecordView};
+use crate::{KeyForms, KeyPlacement, RecordView};
 
 #[derive(Debug, Default)]
 pub struct TopicSample {
@@ -22,8 +22,9 @@ pub struct TopicSample {
     schema_ids: BTreeMap<RecordPart, BTreeSet<Option<SchemaId>>>,
     /// Keys with a schema ID. It has few of each Protobuf message, so that a rare message is among them.
     pub(crate) key_examples: Vec<Vec<u8>>,
-    /// Whether a key has its schema ID in a header.
-    pub(crate) has_key_headers: bool,
+    pub key_forms: KeyForms,
+    /// The number of keys and of values with a schema ID, less the number of those without one.
+    id_majorities: [i64; 2],
     is_partial: bool,
 }
 
@@ -56,6 +57,11 @@ impl TopicSample {
         self.schema_ids.get(&part).into_iter().flatten().copied().collect()
     }
 
+    /// Returns whether at least half of the keys or values have a schema ID.
+    pub fn has_schema(&self, part: RecordPart) -> bool {
+        self.schema_ids.contains_key(&part) && self.id_majorities[part as usize] >= 0
+    }
+
     fn add_batch(
         &mut self,
         batch: &Batch<'_>,
@@ -71,14 +77,17 @@ impl TopicSample {
             let view = RecordView::new("", partition, &record);
             if let Some(key) = record.key {
                 self.placement.observe(key, partition, count);
-                if let Some(envelope) = view.envelope(RecordPart::Key) {
-                    self.has_key_headers |= envelope.header_rest.is_some();
+                let envelope = view.envelope(RecordPart::Key);
+                self.key_forms.add(key, envelope);
+                if envelope.is_some() {
                     self.add_key_example(key);
                 }
             }
             for part in [RecordPart::Key, RecordPart::Value] {
                 if view.field(part).bytes.is_some_and(|bytes| !bytes.is_empty()) {
-                    self.add_schema_id(part, view.envelope(part).map(|envelope| envelope.id));
+                    let id = view.envelope(part).map(|envelope| envelope.id);
+                    self.id_majorities[part as usize] += if id.is_some() { 1 } else { -1 };
+                    self.add_schema_id(part, id);
                 }
             }
         }
@@ -105,7 +114,8 @@ impl TopicSample {
     fn merge(&mut self, other: Self) {
         self.placement.intersect(&other.placement);
         self.is_partial |= other.is_partial;
-        self.has_key_headers |= other.has_key_headers;
+        self.key_forms.merge(other.key_forms);
+        self.id_majorities = [0, 1].map(|part| self.id_majorities[part] + other.id_majorities[part]);
         other.key_examples.iter().for_each(|key| self.add_key_example(key));
         for (part, ids) in other.schema_ids {
             ids.into_iter().for_each(|id| self.add_schema_id(part, id));
@@ -119,6 +129,7 @@ impl<B: BrokerSender> SampledTopic<'_, B> {
         let (mut logs, mut error) = self.list_logs().await;
         let has_more_logs = logs.len() > PARTITIONS_MAX;
         logs.truncate(PARTITIONS_MAX);
+        let has_choice = |sample: &TopicSample| self.leaders.len() > 1 && sample.placement.has_choice();
         let mut sample = TopicSample::default();
         for (window, bytes_max) in ROUNDS {
             sample.is_partial = has_more_logs;
@@ -132,14 +143,14 @@ impl<B: BrokerSender> SampledTopic<'_, B> {
                 }
             }
             let has_key_schema = sample.schema_ids(RecordPart::Key).iter().any(Option::is_some);
-            let has_doubt = depth == SampleDepth::Keys && (sample.placement.has_choice() || has_key_schema);
+            let has_doubt = depth == SampleDepth::Keys && (has_choice(&sample) || has_key_schema);
             if !sample.is_partial || error.is_some() || !has_doubt {
                 break;
             }
         }
         let is_inconclusive = match depth {
             SampleDepth::Values => sample.schema_ids.is_empty(),
-            SampleDepth::Keys => sample.placement.has_choice(),
+            SampleDepth::Keys => has_choice(&sample) || sample.schema_ids.is_empty(),
         };
         if let Some(error) = error.filter(|_| is_inconclusive) {
             return Err(error);

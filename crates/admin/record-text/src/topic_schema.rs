@@ -12,8 +12,6 @@ pub struct TopicSchema {
     pub encoder: Result<PayloadEncoder, String>,
     /// Whether the registry has the subject that is named after the topic.
     pub has_subject: bool,
-    /// The IDs of the topic's keys. It is empty for values.
-    key_ids: Vec<SchemaId>,
 }
 
 impl TopicSchema {
@@ -26,7 +24,6 @@ impl TopicSchema {
                 _ => Ok(encoder),
             },
             has_subject: true,
-            key_ids: Vec::new(),
         }))
     }
 
@@ -35,11 +32,10 @@ impl TopicSchema {
         Self {
             encoder: Err(reason),
             has_subject: false,
-            key_ids: Vec::new(),
         }
     }
 
-    /// Adjusts the result of [`Self::find`] to the topic's records. A topic without a subject has a schema if all of them have an
+    /// Adjusts the result of [`Self::find`] to the topic's records. A topic without a subject has a schema if most of them have an
     /// ID, and new keys get the version and the Protobuf message of the existing ones.
     pub async fn follow(
         found: Option<Self>,
@@ -52,16 +48,15 @@ impl TopicSchema {
         let subject = part.subject(topic);
         let mut schema = match found {
             Some(schema) => schema,
-            None if ids.is_empty() || ids.contains(&None) => return Ok(None),
+            None if !sample.has_schema(part) => return Ok(None),
             None if registry.is_some() => Self::unknown(format!("the registry has no subject {subject}")),
             None => Self::unknown("no schema registry is known".to_owned()),
         };
         let Some(registry) = registry.filter(|_| part == RecordPart::Key && !ids.is_empty()) else {
             return Ok(Some(schema));
         };
-        schema.key_ids = ids.iter().flatten().copied().filter(|_| schema.has_subject).collect();
         schema.encoder = match ids[..] {
-            _ if sample.has_key_headers => Err("its keys have their schema ID in a header".to_owned()),
+            _ if sample.key_forms.has_headers() => Err("its keys have their schema ID in a header".to_owned()),
             [Some(SchemaId::Number(id))] => match PayloadEncoder::for_id(registry, id, &subject).await {
                 Ok(mut encoder) => encoder.imitate(&sample.key_examples).then_some(encoder).ok_or_else(|| {
                     "its keys have several Protobuf messages, or an encoding with several forms".to_owned()
@@ -74,15 +69,11 @@ impl TopicSchema {
         Ok(Some(schema))
     }
 
-    /// Rejects an encoded key whose ID none of the topic's keys has. The error is a lowercase clause.
-    pub fn check_key(&self, id: SchemaId) -> Result<(), String> {
-        if self.key_ids.is_empty() || self.key_ids.contains(&id) {
-            return Ok(());
-        }
-        let known = describe_ids(self.key_ids.iter().copied().map(Some));
-        Err(format!(
-            "the key has {id}, but the topic's keys have {known}, so it would be a different key there"
-        ))
+    /// Makes a key schema that the user has selected write the Protobuf message of the topic's keys.
+    pub fn follow_message(encoder: &mut PayloadEncoder, sample: &TopicSample) {
+        let has_id = |key: &&Vec<u8>| SchemaId::from_prefix(key).is_some_and(|(id, _)| id == encoder.id());
+        let examples = Vec::from_iter(sample.key_examples.iter().filter(has_id).cloned());
+        encoder.imitate(&examples);
     }
 }
 

@@ -86,7 +86,7 @@ fn plain_data_does_not_land_among_records_with_a_schema_id() {
 fn a_filter_uses_the_names_and_the_times_of_the_schema() {
     let node = start_node("");
     let proto = r#"syntax = "proto3"; import "google/protobuf/duration.proto";
-        message M { string order_id = 1 [json_name = "oid"]; google.protobuf.Duration wait = 2; map<string, string> labels = 3; }"#;
+        message M { string order_id = 1 [json_name = "oid"]; google.protobuf.Duration wait = 2; map<string, string> labels = 3; bool paid = 4; }"#;
     let lines = "{\"oid\":\"a\",\"wait\":\"9s\",\"labels\":{\"myKey\":\"x\"}}\n{\"oid\":\"b\",\"wait\":\"100s\"}";
     send(
         &node,
@@ -115,6 +115,7 @@ fn a_filter_uses_the_names_and_the_times_of_the_schema() {
     }
     for (topic, filter) in [
         ("p", "value.wait>20"),
+        ("p", "value.paid=True"),
         ("p", "value.wait.seconds>20"),
         ("a", "value.at>14:30"),
         ("a", "value.t>2027-01-03"),

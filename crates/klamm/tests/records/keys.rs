@@ -91,7 +91,8 @@ fn a_key_keeps_the_schema_version_that_wrote_it() {
     send(&node, &format!("{produce} --key-schema {first}"), "a");
     node.run(&format!("schema create t-key {second}"));
     send(&node, produce, "b");
-    send(&node, &format!("{produce} --key-schema latest"), "c");
+    check_failure(&node, &format!("{produce} --key-schema latest"), "c", "--mix-keys");
+    send(&node, &format!("{produce} --key-schema latest --mix-keys"), "c");
     check_failure(&node, produce, "d", "its keys have schema ID 1 and schema ID 2");
     node.run(&format!("{produce} --tombstone"));
     check(
@@ -107,6 +108,13 @@ fn an_empty_destination_gets_the_partitioner_of_the_source() {
     node.run("topic create source -p 3");
     node.run("topic create larger -p 12");
     send(&node, "produce source --json", &hashed_lines(KeyHash::Crc32, 3));
+    let dump = node.run("consume source -e --json");
+    check_failure(
+        &node,
+        "produce larger --json --repartition",
+        &dump,
+        "pass --partitioner",
+    );
     node.run("copy source larger --repartition");
     for (key, partitions) in partitions_by_key(&node, "larger") {
         assert_eq!(partitions, [KeyHash::Crc32.partition(key.as_bytes(), 12)].into());
@@ -154,15 +162,19 @@ fn a_key_is_found_in_a_version_with_more_fields_and_is_not_copied_to_another_ver
     produce("t", &format!("--key-schema {first}"));
     produce("newer", &format!("--key-schema {second}"));
     node.run(&format!("schema create t-key {second}"));
-    check_failure(&node, "copy newer t", "", "--mix-key-schemas");
+    check_failure(&node, "copy newer t", "", "--mix-keys");
     check_failure(
         &node,
         "produce t --json",
         &node.run("consume newer -e --json"),
-        "--mix-key-schemas",
+        "--mix-keys",
     );
-    node.run("copy newer t --mix-key-schemas");
-    produce("t", "--tombstone");
+    node.run("copy newer t --mix-keys");
+    check_failure(&node, "copy newer t", "", "--mix-keys");
+    node.run("topic create no-subject");
+    node.run("copy newer no-subject");
+    check_failure(&node, "copy t no-subject", "", "--mix-keys");
+    node.run(r#"produce t --key {"id":1,"region":null} --tombstone"#);
     check(
         &node,
         "consume t -e --key-format hex --key-separator =",
@@ -177,8 +189,12 @@ fn a_key_keeps_its_protobuf_message() {
     node.run(&format!("schema create t-key {}", write_file(&node, "k.proto", schema)));
     let produce = r#"produce t --key {"id":42}"#;
     send(&node, &format!("{produce} --key-message Order"), "a");
-    send(&node, produce, "b");
-    send(&node, &format!("{produce} --key-schema latest"), "c");
+    send(&node, &format!("{produce} --key-schema latest"), "b");
+    send(
+        &node,
+        &format!("{produce} --key-schema latest --key-message Customer"),
+        "c",
+    );
     check_failure(&node, produce, "d", "several Protobuf messages");
     check_failure(&node, &format!("{produce} --tombstone"), "", "--key-message");
     node.run(&format!("{produce} --tombstone --key-message Order"));
@@ -203,6 +219,7 @@ fn a_key_that_cannot_be_reproduced_needs_an_option() {
     let line = r#"{"keyBytes":"Ag==","value":"v","headers":{"__key_schema_id":"\u0000\u0000\u0000\u0000\u0002"}}"#;
     send(&node, "produce header --json", line);
     check_failure(&node, "produce header --key 1", "v", "in a header");
+    check_failure(&node, "produce header --key 1 --key-schema latest", "v", "--mix-keys");
 }
 
 #[test]
@@ -213,6 +230,7 @@ fn numbers_that_look_like_schema_ids_do_not_block_a_tombstone() {
         "produce t --key-separator : --key-format int64",
         "1700000000000:a\n7:b\n",
     );
+    check_failure(&node, "produce t --key 7", "text", "--key-format");
     let printed = combined_output(&execute(&node, "produce t --key 7 --tombstone", ""), true);
     assert!(printed.contains("not compacted"), "{printed}");
     check(&node, "consume t -e --key-format int64 --key 7", "b null");

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use klamm_metadata::TopicImage;
-use klamm_record_text::{Format, KeyOccurrences, NoSingleKey, RecordFilter, SearchScope, StoredKey, TopicFormats};
+use klamm_record_text::{Format, KeyOccurrences, NoSingleKey, RecordFilter, StoredKey, TopicFormats};
 
 use super::Cluster;
 use super::search::{Search, Start};
@@ -26,9 +26,17 @@ pub(crate) async fn find_key(
     selected: Option<i32>,
 ) -> Result<Vec<StoredKey>, Failure> {
     cluster.visitor.require(Permission::ReadMessages(&topic.name))?;
-    let (filter, format, message) = match key {
-        WantedKey::Bytes(bytes) => (RecordFilter::for_key_bytes(bytes), Format::Text, None),
-        WantedKey::Text(text, message) => (RecordFilter::new(text, "", SearchScope::Keys), Format::Auto, message),
+    let (filter, format, mut occurrences) = match key {
+        WantedKey::Bytes(bytes) => (
+            RecordFilter::for_key_bytes(bytes),
+            Format::Text,
+            KeyOccurrences::new(None, None),
+        ),
+        WantedKey::Text(text, message) => (
+            RecordFilter::for_key_versions(text),
+            Format::Auto,
+            KeyOccurrences::new(Some(text), message),
+        ),
     };
     let mut search = Search {
         partitions: selected.into_iter().collect(),
@@ -44,7 +52,6 @@ pub(crate) async fn find_key(
     };
     let deadline = cluster.io.clock.monotonic().plus(TIME_MAX);
     let mut decoder = cluster.decoder(topic, search.formats, 2 * TIME_MAX);
-    let mut occurrences = KeyOccurrences::new(message);
     let mut finished = BTreeSet::new();
     loop {
         let page = cluster.messages(topic, &search).await?;

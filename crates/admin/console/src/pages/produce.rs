@@ -6,6 +6,7 @@ use klamm_metadata::TopicImage;
 use klamm_record_text::{Format, StoredKey};
 use klamm_records::RecordHeader;
 use klamm_registry_client::{ErrorKind, RecordPart, RegistryClient, RegistryError};
+use klamm_schema::Envelope;
 use maud::html;
 use serde::Deserialize;
 
@@ -116,7 +117,12 @@ impl RecordForm {
         });
         let value = Box::pin(self.encode(&value_encoder, original, &mut headers)).await?;
         let mut produced = (0, 0);
-        if value.is_none() && !self.key.is_empty() {
+        let with_same_key =
+            original.filter(|original| original.form.topic == name && self.keeps(RecordPart::Key, original));
+        // A key without a schema has one form, and the original shows that its partition has it.
+        let is_located = with_same_key.is_some_and(|original| selected == Some(original.message.partition))
+            && self.key_subject.is_empty();
+        if value.is_none() && !self.key.is_empty() && !is_located {
             for key in Box::pin(self.find_stored_keys(&key_encoder, original, selected)).await? {
                 let name = RecordPart::Key.header_name();
                 headers.retain(|(other, _)| other != name);
@@ -126,8 +132,14 @@ impl RecordForm {
             }
         } else {
             let key = Box::pin(self.encode(&key_encoder, original, &mut headers)).await?;
-            let with_same_key =
-                original.filter(|original| original.form.topic == name && self.keeps(RecordPart::Key, original));
+            if let Some(key) = key
+                .as_deref()
+                .filter(|_| with_same_key.is_none() && self.key_format.is_empty())
+            {
+                let header = headers.iter().rfind(|(name, _)| name == RecordPart::Key.header_name());
+                let envelope = Envelope::parse(header.and_then(|(_, value)| value.as_deref()), key);
+                Box::pin(key_encoder.check_key(key, envelope, self.key_subject.trim())).await?;
+            }
             let partition = selected.or(with_same_key.map(|original| original.message.partition));
             let record = to_record(partition, key.as_deref(), value.as_deref(), &headers);
             produced = cluster.on_behalf_of(visitor).produce(&topic, record).await?;

@@ -1,9 +1,9 @@
 //! Converts the key or value of a form to bytes, by the rules of `klamm produce`.
 
 use klamm_metadata::TopicImage;
-use klamm_record_text::{SampleDepth, TopicSchema, write_compact_json};
+use klamm_record_text::{KeyOrigin, SampleDepth, TopicSchema, write_compact_json};
 use klamm_registry_client::{ErrorKind, PayloadEncoder, RecordPart};
-use klamm_schema::SchemaId;
+use klamm_schema::{Envelope, SchemaId};
 use serde::de::IgnoredAny;
 
 use super::message;
@@ -68,7 +68,7 @@ impl PartEncoder<'_> {
         Ok((query(self.visitor, &action, encoded).await?, true))
     }
 
-    /// Rejects unedited bytes from another topic, with this schema ID, that would be unreadable here, or would be another key.
+    /// Rejects unedited bytes from another topic, with this schema ID, that would be unreadable here.
     pub(super) async fn check_unedited(&self, id: Option<SchemaId>) -> Result<(), Failure> {
         let Some(schema) = self.find_topic_schema().await? else {
             return Ok(());
@@ -95,7 +95,31 @@ impl PartEncoder<'_> {
                 return Err(foreign());
             }
         }
-        schema.check_key(id).map_err(reject)
+        Ok(())
+    }
+
+    /// Rejects a key without the form of the topic's keys. `subject` is the content of the form's field.
+    pub(super) async fn check_key(
+        &self,
+        key: &[u8],
+        envelope: Option<Envelope<'_>>,
+        subject: &str,
+    ) -> Result<(), Failure> {
+        let (origin, depth) = match subject.parse::<i32>() {
+            Ok(_) => (KeyOrigin::SelectedSchema, SampleDepth::Keys),
+            Err(_) if subject.is_empty() => (KeyOrigin::Unknown, SampleDepth::Values),
+            Err(_) => (KeyOrigin::TopicSubject, SampleDepth::Keys),
+        };
+        let sample = match self.cluster.sample(self.topic, depth).await {
+            // The write reports an unavailable partition.
+            Err(_) if depth == SampleDepth::Values => return Ok(()),
+            sample => sample?,
+        };
+        sample.key_forms.check(key, envelope, origin).map_err(|reason| {
+            Failure::invalid(format!(
+                "Nothing was written, because {reason}. Select the key's format, or enter its schema ID as the subject."
+            ))
+        })
     }
 
     async fn find_topic_schema(&self) -> Result<Option<TopicSchema>, Failure> {

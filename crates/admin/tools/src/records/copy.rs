@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use klamm_client::{Client, ConsumedRecord, ConsumerConfig, IsolationLevel, ProducerRecord, StartOffset};
-use klamm_record_text::KeyPlacement;
+use klamm_record_text::{Format, KeyPlacement};
 use klamm_types::TopicPartition;
 
 use super::announce_flush;
@@ -179,6 +179,9 @@ impl<'a> Copier<'a> {
         let selection = &args.selection;
         let times = selection.times(terminal)?;
         let filter = selection.record_filter(times)?;
+        if selection.formats.formats().key != Format::Auto {
+            destination.key_origin = None;
+        }
         destination.source = Some((session, &selection.topic));
         let schemas = Box::pin(SchemaMapper::new(selection, session, &mut destination)).await?;
         Ok(Self {

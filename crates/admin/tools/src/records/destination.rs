@@ -9,10 +9,12 @@ use std::time::Duration;
 use jiff::Timestamp;
 use klamm_client::{ClientError, ProducerRecord, resource_type};
 use klamm_io::Monotonic;
-use klamm_record_text::{KeyHash, KeyPlacement, SampleDepth, SampledTopic, TopicSample};
+use klamm_record_text::{KeyHash, KeyOrigin, KeyPlacement, SampleDepth, SampledTopic, TopicSample};
+use klamm_registry_client::RecordPart;
 use klamm_types::{ErrorCode, TopicPartition};
 
 use super::find_topic;
+use super::subjects::find_envelope;
 use crate::failure::{Failure, Outcome, bail, failure};
 use crate::java;
 use crate::record_source::probe_topic;
@@ -31,9 +33,9 @@ pub(super) struct ReplayArgs {
     /// Hash the keys as Java (murmur2), librdkafka (crc32) or sarama (fnv1a) does [default: as the topic's own keys show]
     #[arg(long, value_name = "HASH", conflicts_with = "keep_partitions", value_parser = one_of(KeyHash::ALL.map(|hash| (hash.name(), hash))))]
     partitioner: Option<KeyHash>,
-    /// Also write encoded keys with a schema version that the topic's keys do not have
+    /// Also write keys with another schema version or encoding than the topic's keys
     #[arg(long)]
-    pub(super) mix_key_schemas: bool,
+    mix_keys: bool,
     /// Replace the records' timestamps with the current time
     #[arg(long)]
     new_timestamps: bool,
@@ -46,11 +48,15 @@ pub(super) struct ReplayArgs {
 }
 
 pub(super) struct Destination<'a> {
-    pub(super) args: &'a ReplayArgs,
+    args: &'a ReplayArgs,
     pub(super) session: &'a Session,
     pub(super) topic: &'a str,
     /// The source of a copy, whose partitioner applies if the topic's own keys leave a choice.
     pub(super) source: Option<(&'a Session, &'a str)>,
+    /// `None` if the user has allowed keys of any form.
+    pub(super) key_origin: Option<KeyOrigin>,
+    /// The partition counts with which Java's partitioner explains the dump so far, or `None` if the topic has its own partitioner.
+    dump_counts: Option<Vec<usize>>,
     sample: Option<(SampleDepth, Result<TopicSample, ClientError>)>,
     /// The number of partitions, which is 0 while the topic does not exist.
     pub(super) partition_count: usize,
@@ -86,6 +92,8 @@ impl<'a> Destination<'a> {
         Ok(Self {
             placement: args.partitioner.or(configured).map(KeyPlacement::from),
             source: None,
+            key_origin: (!args.mix_keys).then(KeyOrigin::default),
+            dump_counts: None,
             sample: None,
             configs: None,
             counted_at: client.io().clock.monotonic(),
@@ -141,6 +149,16 @@ impl<'a> Destination<'a> {
         if self.placement.is_none() && record.key.is_some() && !keeps_partition {
             self.placement = Some(Box::pin(self.learn_placement()).await?);
         }
+        if record.key.is_some() && self.key_origin.is_some() {
+            let has_schema = find_envelope(record, RecordPart::Key).is_some();
+            let depth = if has_schema && self.key_origin != Some(KeyOrigin::Unknown) {
+                SampleDepth::Keys
+            } else {
+                SampleDepth::Values
+            };
+            // `prepare` reports a failure.
+            let _ = self.sample(depth).await;
+        }
         if self.timestamp_min.is_none() && record.timestamp.is_some() {
             let Some(TopicConfigs { retention_ms, .. }) = Box::pin(self.configs()).await? else {
                 bail!(
@@ -161,6 +179,7 @@ impl<'a> Destination<'a> {
         selected_partition: Option<i32>,
     ) -> Result<(), String> {
         let topic = self.topic;
+        self.check_key(record)?;
         if selected_partition.is_some() {
             record.partition = selected_partition;
         } else {
@@ -175,6 +194,39 @@ impl<'a> Destination<'a> {
             )),
             _ => Ok(()),
         }
+    }
+
+    fn check_key(&self, record: &ProducerRecord) -> Result<(), String> {
+        let (Some(key), Some(origin), Some((_, sample))) = (&record.key, self.key_origin, &self.sample) else {
+            return Ok(());
+        };
+        let checked = match sample {
+            Ok(sample) => sample
+                .key_forms
+                .check(key, find_envelope(record, RecordPart::Key), origin),
+            Err(error) if origin == KeyOrigin::TopicSubject => Err(format!(
+                "the topic's keys cannot be read to find their version ({error})"
+            )),
+            Err(_) => Ok(()),
+        };
+        checked.map_err(|reason| {
+            format!("{reason}; select the encoding with --key-format, or add --mix-keys if that is acceptable")
+        })
+    }
+
+    /// Rejects a key of a dump if it shows that Java's partitioner, which an empty topic would get, is not that of its producers.
+    pub(super) fn check_dump(&mut self, key: &[u8], origin: i32) -> Result<(), String> {
+        let Some(counts) = self.dump_counts.as_mut().filter(|_| !key.is_empty()) else {
+            return Ok(());
+        };
+        counts.retain(|count| KeyHash::Murmur2.partition(key, *count) == origin);
+        if counts.is_empty() {
+            return Err(format!(
+                "neither {} nor the dump shows a partitioner; {PLACEMENT_REMEDY}",
+                self.topic
+            ));
+        }
+        Ok(())
     }
 
     /// Returns the partition for a record that comes from the partition `origin`, or `None` if any partition is right.
@@ -218,6 +270,8 @@ impl<'a> Destination<'a> {
             let sample = read_sample(session, topic, SampleDepth::Keys).await;
             placement.prefer(&sample.map_err(|error| explain(topic, &error))?.placement);
         }
+        self.dump_counts =
+            (self.args.repartition && placement.is_open()).then(|| Vec::from_iter(1..=DUMP_PARTITIONS_MAX));
         Ok(placement)
     }
 
@@ -225,7 +279,7 @@ impl<'a> Destination<'a> {
     pub(super) async fn sample(&mut self, depth: SampleDepth) -> Result<&TopicSample, &ClientError> {
         let sample = match self.sample.take().filter(|(known, _)| *known >= depth) {
             Some(known) => known,
-            None if self.partition_count == 0 => (SampleDepth::Values, Ok(TopicSample::default())),
+            None if self.partition_count == 0 => (SampleDepth::Keys, Ok(TopicSample::default())),
             None => (depth, Box::pin(read_sample(self.session, self.topic, depth)).await),
         };
         self.sample.insert(sample).1.as_ref()
@@ -301,4 +355,5 @@ async fn read_sample(session: &Session, name: &str, depth: SampleDepth) -> Resul
 }
 
 const PLACEMENT_REMEDY: &str = "pass --partitioner murmur2 for Java's, crc32 for librdkafka's, or fnv1a for sarama's";
+const DUMP_PARTITIONS_MAX: usize = 10_000;
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);

@@ -5,14 +5,16 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use klamm_client::ProducerRecord;
 use klamm_config::Properties;
-use klamm_record_text::{Field, Format, JsonField, JsonRecord, RecordView, TopicFormats, TopicSchema};
+use klamm_record_text::{
+    Field, Format, JsonField, JsonRecord, KeyOrigin, RecordView, SampleDepth, TopicFormats, TopicSchema,
+};
 use klamm_records::RecordHeader;
 use klamm_registry_client::{PayloadEncoder, RecordPart, RegistryClient};
 use klamm_schema::{SchemaId, SchemaType};
 
 use super::decoder::Decoder;
 use super::destination::Destination;
-use super::subjects::{Subjects, check_key, find_envelope, find_subjects, payload_mut};
+use super::subjects::{Subjects, find_envelope, find_subjects, payload_mut};
 use super::{FormatArgs, parse_separator};
 use crate::failure::{Failure, bail};
 use crate::schema_registry::{SchemaChoice, detect_file_type};
@@ -54,7 +56,11 @@ pub(super) struct EncodingArgs {
 impl EncodingArgs {
     /// Returns whether an option determines the bytes of the keys.
     pub(super) fn selects_key_encoding(&self) -> bool {
-        self.key_schema.is_some() || self.formats.formats().key != Format::Auto
+        self.key_schema.is_some() || self.has_key_format()
+    }
+
+    pub(super) fn has_key_format(&self) -> bool {
+        self.formats.formats().key != Format::Auto
     }
 
     pub(super) fn message_name(&self, part: RecordPart) -> Option<&str> {
@@ -79,7 +85,6 @@ pub(super) struct LineEncoder<'a> {
     unregistered: Vec<(RecordPart, SchemaChoice, RegistryClient)>,
     /// The topic's schemas for the parts that have neither a selected schema nor a format.
     subjects: Subjects,
-    mixes_key_schemas: bool,
     /// The schemas that JSON records have named.
     named: BTreeMap<(RecordPart, i32), PayloadEncoder>,
     line_number: u64,
@@ -127,6 +132,12 @@ impl<'a> LineEncoder<'a> {
                 selected.insert(part, loaded.map_err(|reason| explain(&reason))?);
             }
         }
+        if let Some(encoder) = selected.get_mut(&RecordPart::Key) {
+            destination.key_origin = destination.key_origin.and(Some(KeyOrigin::SelectedSchema));
+            if let Ok(sample) = destination.sample(SampleDepth::Values).await {
+                TopicSchema::follow_message(encoder, sample);
+            }
+        }
         let mut parts = args.formats.automatic_parts();
         let has_keys = args.key.is_some() || args.key_separator.is_some() || args.json;
         parts.retain(|part| {
@@ -146,7 +157,6 @@ impl<'a> LineEncoder<'a> {
             selected,
             unregistered,
             subjects,
-            mixes_key_schemas: destination.args.mix_key_schemas,
             named: BTreeMap::new(),
             line_number: 0,
         })
@@ -201,10 +211,8 @@ impl<'a> LineEncoder<'a> {
             self.topic.clone_into(&mut record.topic);
             record.headers.extend_from_slice(&self.args.header);
             for (part, schema) in &self.subjects {
-                match find_envelope(&record, *part) {
-                    Some(envelope) if !self.mixes_key_schemas => check_key(schema, envelope.id)?,
-                    Some(_) => {}
-                    None => encode_for_subject(&mut record, *part, schema, self.args)?,
+                if find_envelope(&record, *part).is_none() {
+                    encode_for_subject(&mut record, *part, schema, self.args)?;
                 }
             }
             if self.unregistered.is_empty() {
@@ -394,6 +402,9 @@ fn encode_for_subject(
                 to_utf8(payload).and_then(|json| encode_with(encoder, json, args.message_name(part), args.avro_json));
             encoded.map_err(|reason| format!("correct the {part}, which is invalid: {reason}"))
         }
+        Err(reason) if part == RecordPart::Key && schema.has_subject => Err(format!(
+            "{reason}; send a line of a dump with --json, or select the encoding with --key-schema ID and --key-message"
+        )),
         Err(reason) if schema.has_subject => Err(format!("{reason}; use {0} latest or {0} ID", schema_option(part))),
         Err(reason) => Err(format!(
             "{reason}; use {} ID with a profile that has the registry",

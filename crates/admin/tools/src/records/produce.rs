@@ -60,6 +60,10 @@ pub(crate) async fn run(args: &ProduceArgs, session: &Session, terminal: &mut Te
     session.name_profile(terminal)?;
     let client = &session.admin.client;
     let mut destination = Destination::find(&args.replay, session, &args.topic).await?;
+    // A segment returns to its own topic.
+    if args.encoding.has_key_format() || args.from_segment.is_some() {
+        destination.key_origin = None;
+    }
     if let Some(path) = &args.from_segment {
         let sink = RecordSink::new(Producer::new(client.clone(), config), report_failures("offset"));
         return Box::pin(send_segment(path, args, &mut destination, sink, terminal)).await;
@@ -325,6 +329,7 @@ impl LineSender<'_> {
         self.destination.count_partitions(terminal).await?;
         for index in 0..lines.len() {
             let line = &mut lines[index];
+            let origin = line.record.partition.filter(|_| line.is_copy);
             line.record.partition = line.record.partition.filter(|_| !self.args.replay.repartition);
             // A partition in a line that is no copy is the user's own choice.
             let selected = self.args.partition.or(line.record.partition.filter(|_| !line.is_copy));
@@ -341,7 +346,11 @@ impl LineSender<'_> {
                         self.args.topic
                     ))
                 }
-                _ => self.destination.prepare(&mut line.record, selected),
+                _ => {
+                    let dumped = line.record.key.as_deref().zip(origin);
+                    let checked = dumped.map_or(Ok(()), |(key, origin)| self.destination.check_dump(key, origin));
+                    checked.and_then(|()| self.destination.prepare(&mut line.record, selected))
+                }
             };
             let number = line.number;
             prepared.map_err(|reason| invalid_block(number, &reason, &lines))?;

@@ -10,7 +10,7 @@ use klamm_schema::{Schema, SchemaId};
 
 use super::destination::Destination;
 use super::selection::SelectionArgs;
-use super::subjects::{NO_DISCOVERY, Subjects, check_key, find_envelope, find_subjects, payload_mut};
+use super::subjects::{NO_DISCOVERY, Subjects, find_envelope, find_subjects, payload_mut};
 use crate::failure::Failure;
 use crate::verbs::Session;
 
@@ -23,7 +23,6 @@ pub(super) struct SchemaMapper<'a> {
     /// The parts that need a check.
     parts: Vec<RecordPart>,
     subjects: Subjects,
-    mixes_key_schemas: bool,
     mappings: BTreeMap<(RecordPart, SchemaId), Mapping>,
 }
 
@@ -53,7 +52,6 @@ impl<'a> SchemaMapper<'a> {
             registries: None,
             parts,
             subjects,
-            mixes_key_schemas: destination.args.mix_key_schemas,
             mappings: BTreeMap::new(),
         })
     }
@@ -66,10 +64,6 @@ impl<'a> SchemaMapper<'a> {
                 let mapped = self.map_part(record, part).await;
                 let explain = |reason| format!("{reason}; to copy the bytes unchanged, use --{part}-format text");
                 mapped.map_err(explain)?;
-                let schema = self.subjects.get(&part).filter(|_| !self.mixes_key_schemas);
-                if let Some((schema, envelope)) = schema.zip(find_envelope(record, part)) {
-                    check_key(schema, envelope.id)?;
-                }
             }
         }
         Ok(())

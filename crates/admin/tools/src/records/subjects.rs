@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use klamm_client::ProducerRecord;
 use klamm_io::time;
-use klamm_record_text::{SampleDepth, TopicSchema};
+use klamm_record_text::{KeyOrigin, SampleDepth, TopicSchema};
 use klamm_registry_client::{RecordPart, RegistryClient};
-use klamm_schema::{Envelope, SchemaId};
+use klamm_schema::Envelope;
 
 use super::destination::Destination;
 use crate::failure::{Failure, bail};
@@ -45,9 +45,7 @@ pub(super) async fn find_subjects(
             printable(&format!("{unchecked}, or read its records: {reason}"))
         );
     };
-    let with_ids = parts
-        .iter()
-        .filter(|part| sample.schema_ids(**part).iter().any(Option::is_some));
+    let with_ids = parts.iter().filter(|part| sample.has_schema(**part));
     Ok(with_ids
         .map(|part| (*part, TopicSchema::unknown(reason.clone())))
         .collect())
@@ -84,6 +82,9 @@ async fn follow_records(
             (_, false) => SampleDepth::Values,
         };
         let found = subjects.remove(&part);
+        if part == RecordPart::Key && found.is_some() {
+            destination.key_origin = destination.key_origin.and(Some(KeyOrigin::TopicSubject));
+        }
         let schema = match destination.sample(depth).await {
             Ok(sample) => TopicSchema::follow(found, registry.as_ref(), topic, part, sample).await?,
             // A user who may only write can use a topic without a subject.
@@ -95,11 +96,6 @@ async fn follow_records(
         subjects.extend(schema.map(|schema| (part, schema)));
     }
     Ok(subjects)
-}
-
-pub(super) fn check_key(schema: &TopicSchema, id: SchemaId) -> Result<(), String> {
-    let checked = schema.check_key(id);
-    checked.map_err(|reason| format!("{reason}; if that is acceptable, add --mix-key-schemas"))
 }
 
 /// Finds the schema ID in the header or the prefix of a key or value.

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use klamm_client::{IsolationLevel, ProducerRecord};
-use klamm_record_text::{Format, KeyOccurrences, NoSingleKey, RecordFilter, SearchScope, StoredKey, TopicFormats};
+use klamm_record_text::{Format, KeyOccurrences, NoSingleKey, RecordFilter, StoredKey, TopicFormats};
 use klamm_registry_client::RecordPart;
 
 use super::destination::Destination;
@@ -32,7 +32,7 @@ pub(super) async fn find_tombstones(
     let (filter, format) = match &bytes {
         Some(bytes) => (RecordFilter::for_key_bytes(bytes), Format::Text),
         None if key.is_empty() => (RecordFilter::for_key_bytes(b""), Format::Text),
-        None => (RecordFilter::new(key, "", SearchScope::Keys), Format::Auto),
+        None => (RecordFilter::for_key_versions(key), Format::Auto),
     };
     let formats = TopicFormats {
         key: format,
@@ -40,7 +40,7 @@ pub(super) async fn find_tombstones(
     };
     let mut matcher = Printer::new(destination.session, formats, filter, Layout::Nothing, terminal);
     let mut scan = Scan::new(client, &ranges, IsolationLevel::ReadUncommitted, terminal);
-    let mut occurrences = KeyOccurrences::new(args.message_name(RecordPart::Key));
+    let mut occurrences = KeyOccurrences::new(bytes.is_none().then_some(key), args.message_name(RecordPart::Key));
     while let Some(records) = scan.next(terminal).await? {
         for record in &records {
             let (view, warning) = matcher.select(record).await?;
