@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use klamm_builders::{batches, requests};
-use klamm_channels::{BrokerQuery, BrokerQueryResponse};
+use klamm_channels::{BrokerQuery, BrokerQueryResponse, Grouping, UsageQuery};
 use klamm_client::{Connection, ConnectionConfig};
 use klamm_io::time;
 use klamm_protocol::Request;
@@ -243,7 +243,6 @@ fn each_broker_query_needs_its_own_permission() {
     let console_reports = || {
         [
             send(BrokerQuery::Activity).unwrap().activity.is_some(),
-            send(BrokerQuery::Clients).unwrap().clients.is_some(),
             send(BrokerQuery::Telemetry(Default::default()))
                 .unwrap()
                 .telemetry
@@ -262,10 +261,28 @@ fn each_broker_query_needs_its_own_permission() {
     assert!(health.health.is_some() && health.log_dirs.is_empty(), "{health:?}");
     let storage = send(BrokerQuery::Storage).unwrap();
     assert!(storage.storage.is_some() && storage.log_dirs.len() == 1, "{storage:?}");
-    assert_eq!(console_reports(), [false; 3]);
+    assert_eq!(console_reports(), [false; 2]);
+
+    node.add_acl("--allow-principal User:ANONYMOUS --operation Write --topic visible --topic hidden");
+    for topic in ["visible", "hidden"] {
+        node.run(&format!("topics --create --topic {topic}"));
+        let produce = requests::produce(topic, 0, batches::keyless(Timestamp(0), b"x"), 1, 1000);
+        wait_until(|| {
+            call(node.internal + 1, "application", 9, &produce).responses[0].partition_responses[0].error_code == 0
+        });
+    }
+    node.add_acl("--deny-principal User:ANONYMOUS --operation Describe --topic hidden");
+    let usage = send(BrokerQuery::Usage(UsageQuery::new(Grouping::Topic, Vec::new())))
+        .unwrap()
+        .usage
+        .unwrap();
+    assert_eq!(
+        Vec::from_iter(usage.rows.iter().map(|(key, _)| key.topic.as_str())),
+        ["visible"]
+    );
 
     allow("ClusterAction");
-    assert_eq!(console_reports(), [true; 3]);
+    assert_eq!(console_reports(), [true; 2]);
     probe_source().assert_contains("needs the AlterConfigs permission");
 
     allow("AlterConfigs");

@@ -49,6 +49,7 @@ async function refreshPeriodically() {
     if (isPaused || document.hidden) continue;
     const error = await update();
     if (errorStatus.textContent !== error) errorStatus.textContent = error;
+    document.body.classList.toggle("outdated", error !== "");
   }
 }
 

@@ -25,9 +25,9 @@ use crate::cluster::{ChangeLog, Cluster, Surveys, metadata_check};
 use crate::failure::Failure;
 use crate::guard::{self, Peer};
 use crate::pages::{
-    acl_forms, acls, balance, broker, changes, configs, group, group_forms, group_telemetry, groups, login, message,
-    messages, mirrors, offsets, overview, produce, quota_forms, quotas, resend, subject, subject_forms, subjects,
-    time_zone, topic, topic_forms, topics, unhealthy, users,
+    acl_forms, acls, balance, broker, changes, clients, configs, group, group_forms, group_telemetry, groups, login,
+    message, messages, mirrors, offsets, overview, produce, quota_forms, quotas, resend, subject, subject_forms,
+    subjects, time_zone, topic, topic_forms, topics, unhealthy, users,
 };
 use crate::sessions::Sessions;
 use crate::single_sign_on::{START_PATH, SingleSignOn};
@@ -183,7 +183,9 @@ fn routes() -> Router<Arc<Console>> {
         .route("/", get(overview::page))
         .route("/unhealthy", get(unhealthy::page))
         .route("/brokers/{id}", get(broker::page))
-        .route("/brokers/{id}/clients", get(broker::clients_page))
+        .route("/brokers/{id}/clients", get(clients::broker_page))
+        .route("/clients", get(clients::page))
+        .route("/topics/{name}/clients", get(clients::topic_page))
         .route("/brokers/{id}/configs", get(configs::broker_page))
         .route("/topics", get(topics::page))
         .route("/new-topic", get(topic_forms::create_page).post(topic_forms::create))

@@ -43,6 +43,24 @@ pub fn to_plain_value(key: &str, value: &str) -> Result<String, String> {
         .ok_or_else(|| format!("{key} takes {expected}"))
 }
 
+/// Parses the value of a quota, such as `10MB/s` or `50%`. The error names the expected form.
+pub fn parse_quota(key: &str, text: &str) -> Result<f64, &'static str> {
+    let text = text.trim();
+    let (value, expected) = if key.ends_with("_byte_rate") {
+        let text = text.trim_end_matches("/s");
+        (
+            text.parse().ok().or_else(|| Some(parse_bytes(text)? as f64)),
+            "a positive number, or bytes such as 10MiB",
+        )
+    } else {
+        let unit = if key.ends_with("_percentage") { "%" } else { "/s" };
+        (text.trim_end_matches(unit).trim().parse().ok(), "a positive number")
+    };
+    value
+        .filter(|value: &f64| value.is_finite() && *value > 0.0)
+        .ok_or(expected)
+}
+
 /// Formats a config's number with the largest unit that divides it.
 pub fn format_value(key: &str, number: i64) -> String {
     let units: &[_] = if key.rsplit('.').next() == Some("ms") {

@@ -1,12 +1,12 @@
 //! `klamm lag`: prints the consumer lag of groups of all types, in records and in seconds.
 //!
-//! Kafka has no such tool. The lag in seconds is the age of the first record that a group has not read, so for a
+//! Kafka has no such tool. The lag in seconds is the time for which the first unread record has been in the broker, so for a
 //! stopped consumer it grows by one per second regardless of the produce rate.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_client::{Admin, ClientError, GroupPosition, UnreadRecords, fetch_group_positions};
+use klamm_client::{Admin, ClientError, GroupPosition, UnreadRecords, WaitTime, fetch_group_positions};
 use klamm_io::time;
 use klamm_types::{ErrorCode, TopicPartition};
 use serde_json::{Value, json};
@@ -51,7 +51,7 @@ pub(crate) async fn run(args: &LagArgs, connection: &ConnectionArgs, terminal: &
         } else {
             print(&lags, terminal)?;
         }
-        warn_if_negative(&lags, terminal)?;
+        explain_figures(&lags, terminal)?;
         let missing = missing_lag_message(&lags, &groups);
         if !args.watch {
             return missing.map_or(Ok(()), |missing| Err(Failure::message(missing)));
@@ -77,8 +77,6 @@ pub(crate) async fn run(args: &LagArgs, connection: &ConnectionArgs, terminal: &
 pub(crate) struct Lag {
     pub(crate) position: GroupPosition,
     unread: Result<UnreadRecords, ErrorCode>,
-    /// The time of the measurement, in milliseconds since the Unix epoch.
-    now: i64,
 }
 
 /// Returns the lag of the groups in `requested`, or of all groups if `requested` is empty. Retries while a coordinator is
@@ -100,18 +98,10 @@ async fn fetch_lags_once(admin: &Admin, requested: &BTreeSet<&str>) -> Result<Ve
         position.extend(fetch_group_positions(&admin.client, node.id, is_requested).await?);
     }
     position.sort();
-    let positions = position
-        .iter()
-        .map(|position| (position.partition.clone(), position.offset));
-    let unread = admin.client.unread(&positions.collect()).await?;
-    let now = admin.client.io().clock.wall().0;
-    let lag = |position: GroupPosition| {
-        let found = unread.get(&(position.partition.clone(), position.offset)).copied();
-        Lag {
-            position,
-            unread: found.unwrap_or(Err(ErrorCode::UNKNOWN_SERVER_ERROR)),
-            now,
-        }
+    let unread = admin.client.unread(&position).await?;
+    let lag = |position: GroupPosition| Lag {
+        unread: position.find_in(&unread),
+        position,
     };
     Ok(position.into_iter().map(lag).collect())
 }
@@ -133,18 +123,10 @@ pub(crate) fn missing_lag_message(lags: &[Lag], requested: &BTreeSet<&str>) -> O
 }
 
 /// Returns the reason why the lag in a partition is unknown.
-pub(crate) fn explain(code: ErrorCode) -> String {
+fn explain(code: ErrorCode) -> String {
     let reason = match code {
         ErrorCode::LEADER_NOT_AVAILABLE => "The partition has no leader. Start a broker that has one of its replicas.",
         ErrorCode::NOT_LEADER_OR_FOLLOWER => "The partition's leader has just changed. Run the command again.",
-        ErrorCode::TOPIC_AUTHORIZATION_FAILED => {
-            "Topic authorization failed. Computing the time lag reads record timestamps, which requires Read permission \
-             on the topic."
-        }
-        ErrorCode::THROTTLING_QUOTA_EXCEEDED => {
-            "The leader throttled the fetch, because this client exceeded its quota."
-        }
-        ErrorCode::CORRUPT_MESSAGE => "The first unread record batch is corrupt.",
         ErrorCode::UNKNOWN_SERVER_ERROR => "The leader returned no result for the partition. Check the leader's log.",
         code => return java::error_message(&ClientError::Code { code, message: None }),
     };
@@ -166,8 +148,18 @@ fn print(lags: &[Lag], terminal: &mut Terminal<'_>) -> Outcome {
     terminal.print_checked(format_table(&rows))
 }
 
-/// Explains the first negative lag on standard error.
-pub(crate) fn warn_if_negative(lags: &[Lag], terminal: &mut Terminal<'_>) -> Outcome {
+/// Explains the first negative lag and the first inexact time on standard error.
+pub(crate) fn explain_figures(lags: &[Lag], terminal: &mut Terminal<'_>) -> Outcome {
+    let is_lower_limit = |lag: &&Lag| {
+        lag.unread
+            .is_ok_and(|unread| lag.measure(&unread).1.is_some_and(|wait| wait.is_lower_limit))
+    };
+    if let Some(lag) = lags.iter().find(is_lower_limit) {
+        terminal.error_line(format!(
+            "Records that are older than their leader's last start, as in {}, may have waited longer than LAG-SECONDS.",
+            lag.position.partition
+        ))?;
+    }
     if let Some(lag) = lags
         .iter()
         .find(|lag| lag.unread.is_ok_and(|unread| lag.measure(&unread).0 < 0))
@@ -184,7 +176,14 @@ pub(crate) fn warn_if_negative(lags: &[Lag], terminal: &mut Terminal<'_>) -> Out
 /// Returns the fields of [`Lag::to_json`] for a partition without a committed offset.
 pub(crate) fn unknown_to_json(group: &str, partition: &TopicPartition) -> Value {
     let mut row = json!({"groupId": group, "topic": partition.topic.as_str(), "partition": partition.partition.0});
-    for field in ["currentOffset", "logEndOffset", "lag", "lagSeconds", "error"] {
+    for field in [
+        "currentOffset",
+        "logEndOffset",
+        "lag",
+        "lagSeconds",
+        "isLagSecondsLowerLimit",
+        "error",
+    ] {
         row[field] = Value::Null;
     }
     row
@@ -192,10 +191,10 @@ pub(crate) fn unknown_to_json(group: &str, partition: &TopicPartition) -> Value 
 
 impl Lag {
     /// Returns the lag in records and in seconds. The end is read after the group's offset, so a negative lag is no race.
-    fn measure(&self, unread: &UnreadRecords) -> (i64, Option<f64>) {
+    fn measure(&self, unread: &UnreadRecords) -> (i64, Option<WaitTime>) {
         match unread.end_offset.saturating_sub(self.position.offset) {
             records @ ..0 => (records, None),
-            _ => self.position.lag(unread, self.now),
+            _ => self.position.lag(unread),
         }
     }
 
@@ -208,7 +207,8 @@ impl Lag {
             "currentOffset": self.position.offset,
             "logEndOffset": self.unread.ok().map(|unread| unread.end_offset),
             "lag": lag.map(|(records, _)| records),
-            "lagSeconds": lag.and_then(|(_, seconds)| seconds),
+            "lagSeconds": lag.and_then(|(_, wait)| Some(wait?.seconds())),
+            "isLagSecondsLowerLimit": lag.and_then(|(_, wait)| Some(wait?.is_lower_limit)),
             "error": self.unread.err().map(explain),
         })
     }
@@ -216,11 +216,11 @@ impl Lag {
     fn row(&self) -> [String; 7] {
         let [end, lag, seconds] = match self.unread {
             Ok(unread) => {
-                let (records, seconds) = self.measure(&unread);
+                let (records, wait) = self.measure(&unread);
                 [
                     unread.end_offset.to_string(),
                     records.to_string(),
-                    seconds.map_or_else(|| "-".to_owned(), |seconds| format!("{seconds:.1}")),
+                    wait.map_or_else(|| "-".to_owned(), |wait| format!("{:.1}", wait.seconds())),
                 ]
             }
             Err(_) => ["-"; 3].map(str::to_owned),

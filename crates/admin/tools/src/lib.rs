@@ -16,6 +16,7 @@ mod catalog;
 mod client_keys;
 mod client_metrics;
 mod client_properties;
+mod client_quotas;
 mod cluster;
 mod common_options;
 mod config_overrides;

@@ -10,8 +10,8 @@ use std::time::Duration;
 use futures_util::TryFutureExt;
 use futures_util::future::join_all;
 use klamm_client::{
-    BrokerSender, ClientError, Connection, ConnectionConfig, GroupPosition, PartitionClient, PeerCheck, ReadPosition,
-    UnreadByPosition, find_unread,
+    BrokerSender, ClientError, Connection, ConnectionConfig, GroupPosition, PartitionClient, PeerCheck,
+    UnreadByPosition, find_unread, positions_by_leader,
 };
 use klamm_io::{BoxFuture, Io, LogRateLimiter, Monotonic, time};
 use klamm_protocol::Request;
@@ -111,11 +111,7 @@ impl BrokerChannels {
     /// If a leader times out, its partitions are omitted and do not delay the other partitions. That leader is then skipped
     /// for a while, because a caller that queries in chunks would otherwise wait for the timeout in every chunk.
     pub async fn find_unread_records(&self, positions: &[GroupPosition]) -> UnreadByPosition {
-        let offsets = positions.iter().map(|position| (&position.partition, position.offset));
-        let locate = |name: &TopicPartition| {
-            let client = self.locate(&name.topic, name.partition)?;
-            Some((client.leader, client.topic_id))
-        };
+        let locate = |name: &TopicPartition| Some(self.locate(&name.topic, name.partition)?.leader);
         let query_leader = |(leader, positions)| async move {
             let found = time::timeout(UNREAD_QUERY_TIMEOUT, find_unread(self, leader, &positions)).await;
             if found.is_err() {
@@ -127,7 +123,7 @@ impl BrokerChannels {
             // Ignore a failed query, because the partitions of a failed leader will soon have another leader.
             found.ok().and_then(Result::ok).unwrap_or_default()
         };
-        let mut leaders = ReadPosition::by_leader(offsets, locate);
+        let mut leaders = positions_by_leader(positions, locate);
         leaders.retain(|leader, _| !self.0.has_timed_out(*leader));
         join_all(leaders.into_iter().map(query_leader))
             .await

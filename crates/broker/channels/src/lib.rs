@@ -11,8 +11,9 @@ mod stored_names;
 
 pub use broker_channels::{BrokerChannels, UNREAD_QUERY_TIMEOUT};
 pub use broker_query::{
-    Activity, BrokerQuery, BrokerQueryResponse, ClientList, ClientReport, ClientSummary, GroupTelemetry, HealthReport,
-    LoadReport, Rates, RecentChange, ReportedValue, StorageReport, StrayData, TelemetryQuery, Tiering,
+    Activity, BrokerQuery, BrokerQueryResponse, ClientReport, ClusterUsage, GroupTelemetry, Grouping, HealthReport,
+    LoadReport, Rates, RecentChange, ReportedValue, StorageReport, StrayData, TelemetryQuery, Tiering, Usage, UsageKey,
+    UsageQuery, UsageReport,
 };
 pub use cluster::{Cluster, check_action, no_error};
 pub use stored_names::{NameChange, retriable_config_error};

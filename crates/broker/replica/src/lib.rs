@@ -47,6 +47,6 @@ pub use partition::{
     Append, AppendResult, Commit, FetchClock, FetchEffect, FetchPosition, FetchResult, Follower, FollowerStep,
     IdleFetch, Isolation, IsrChange, IsrProposal, Leader, LeaderStatus, LogEnds, MirrorLeader, MirrorLog, OffsetQuery,
     Partition, PartitionConfig, PartitionError, PendingWrite, Read, ReadFrom, ReadRequest, ReplicaFetch, ReplicaStatus,
-    ReplicaView, StoredAhead, Submission, TieredReplica, Traffic, TrafficCounters,
+    ReplicaView, StoredAhead, Submission, TieredReplica, Traffic, TrafficCounters, WaitTime,
 };
 pub use replica_manager::ReplicaManager;

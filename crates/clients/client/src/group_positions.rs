@@ -1,5 +1,6 @@
 //! The positions of groups: committed offsets for consumer groups, and start offsets for share groups.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use klamm_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
@@ -12,7 +13,7 @@ use klamm_protocol::{Decoder, Message};
 use klamm_types::{ErrorCode, PartitionId, TopicName, TopicPartition};
 
 use crate::offset_commit::LAST_VERSION_BY_NAME;
-use crate::{BrokerSender, ClientError, UnreadRecords};
+use crate::{BrokerSender, ClientError, UnreadByPosition, UnreadRecords, WaitTime};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GroupPosition {
@@ -27,14 +28,47 @@ pub struct GroupPosition {
 }
 
 impl GroupPosition {
-    /// Returns the lag in records, and the age in seconds of the first unread record if it is known. `now` is in
-    /// milliseconds since the Unix epoch.
-    pub fn lag(&self, unread: &UnreadRecords, now: i64) -> (i64, Option<f64>) {
+    /// Returns the lag in records, and the wait time of the first unread record if it is known.
+    pub fn lag(&self, unread: &UnreadRecords) -> (i64, Option<WaitTime>) {
         // A share group's reported lag can be stale, because its progress is only persisted with its next write.
         match self.reported_lag.unwrap_or(unread.end_offset - self.offset) {
-            ..=0 => (0, Some(0.0)),
-            records => (records, (!unread.is_age_unknown).then(|| unread.age_seconds(now))),
+            ..=0 => (0, Some(WaitTime::default())),
+            records => (records, unread.wait),
         }
+    }
+
+    /// Returns a position for each partition of the groups' topics that has none. Its offset is past the end, so a lookup of its
+    /// unread records only shows whether the partition is empty. `positions` must be ordered by group, then by topic.
+    pub fn find_uncommitted(positions: &[Self], count_partitions: impl Fn(&str) -> usize) -> Vec<Self> {
+        let mut uncommitted = Vec::new();
+        for own in positions.chunk_by(|a, b| (&a.group, &a.partition.topic) == (&b.group, &b.partition.topic)) {
+            let committed = BTreeSet::from_iter(own.iter().map(|position| position.partition.partition));
+            let topic = &own[0].partition.topic;
+            let all = (0..).take(count_partitions(topic)).map(PartitionId);
+            uncommitted.extend(all.filter(|index| !committed.contains(index)).map(|partition| Self {
+                group: own[0].group.clone(),
+                partition: TopicPartition {
+                    topic: topic.clone(),
+                    partition,
+                },
+                offset: i64::MAX,
+                reported_lag: None,
+            }));
+        }
+        uncommitted
+    }
+
+    /// Returns the result of [`crate::find_unread`] for this position.
+    pub fn find_in(&self, unread: &UnreadByPosition) -> Result<UnreadRecords, ErrorCode> {
+        let found = unread.get(&(self.partition.clone(), self.offset));
+        found.copied().unwrap_or(Err(ErrorCode::UNKNOWN_SERVER_ERROR))
+    }
+
+    /// Returns whether the partition has records, or may have some.
+    pub fn may_have_records(&self, unread: &UnreadByPosition) -> bool {
+        !self
+            .find_in(unread)
+            .is_ok_and(|found| found.start_offset == found.end_offset)
     }
 }
 

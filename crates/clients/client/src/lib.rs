@@ -14,6 +14,7 @@ mod admin;
 mod authentication_retry;
 mod authenticator;
 mod batch;
+mod broker_sender;
 mod client;
 mod close_time;
 mod cluster_id_pin;
@@ -56,10 +57,11 @@ mod voter_probe;
 
 pub use admin::{
     Admin, AdminTransport, CommittedOffset, GroupDescription, MemberDescription, PartitionDescription,
-    QuorumDescription, Reassignment, Replica, ReplicaDirectories, ShareOffset, SingleBroker, TopicDescription,
-    create_topics_request, new_state_topic, new_topic, resource_type, scram_salt, scram_upsertion,
+    QuorumDescription, Reassignment, Rebalance, Replica, ReplicaDirectories, ShareOffset, SingleBroker,
+    TopicDescription, create_topics_request, new_state_topic, new_topic, resource_type, scram_salt, scram_upsertion,
 };
 pub use authentication_retry::open_with_retries;
+pub use broker_sender::BrokerSender;
 pub use client::{Client, ClientConfig, ClusterNode, Endpoint, EndpointKind, Target};
 pub use close_time::CloseTime;
 pub use cluster_id_pin::ClusterIdPin;
@@ -95,6 +97,8 @@ pub use share_consumer::{
     ShareConsumer,
 };
 pub use software_version::{read_software_version, software_version_field, software_version_request};
-pub use unread::{BrokerSender, ReadPosition, UnreadByPosition, UnreadRecords, find_unread, list_at_leader};
+pub use unread::{
+    ReadPositions, UnreadByPosition, UnreadRecords, WaitTime, find_unread, list_at_leader, positions_by_leader,
+};
 pub use view::{ClusterView, CurrentBroker, LeaderCheck, UnknownView};
 pub use voter_probe::VoterProbe;

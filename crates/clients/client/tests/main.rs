@@ -10,5 +10,4 @@ mod other_protocols;
 mod peer_checks;
 mod share_consumer;
 mod simulated_broker;
-mod unread;
 mod view;

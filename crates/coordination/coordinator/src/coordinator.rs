@@ -19,6 +19,7 @@ use crate::group::share::{self, ShareGroups};
 use crate::group::streams::StreamsGroups;
 use crate::group::{Group, delete_groups, list_groups};
 use crate::offsets::{OffsetExpiration, commit_offsets, commit_transactional_offsets, delete_offsets, fetch_offsets};
+use crate::rebalance_history::{RebalanceHistory, Sender};
 use crate::rejection::{error_response, reject_if_invalid};
 use crate::store::{GroupChange, GroupStore};
 use crate::timers::{ExpiredTimer, TimerKey, Timers};
@@ -41,6 +42,7 @@ pub struct GroupCoordinator {
     modern: ModernGroups,
     timers: Timers,
     soft: SoftState,
+    rebalances: RebalanceHistory,
     is_active: bool,
     /// Groups that were rebuilt after a rollback, and whose session timers the next tick must start.
     groups_to_activate: BTreeSet<Arc<str>>,
@@ -69,6 +71,7 @@ impl GroupCoordinator {
             modern: ModernGroups::default(),
             timers: Timers::default(),
             soft: SoftState::default(),
+            rebalances: RebalanceHistory::default(),
             is_active: false,
             groups_to_activate: BTreeSet::new(),
             abandoned_responses: Vec::new(),
@@ -192,6 +195,7 @@ impl GroupCoordinator {
             GroupCall::OffsetFetch { group, require_stable } => fetch_offsets(&group, require_stable, store),
             GroupCall::OffsetDelete(request) => delete_offsets(&request, &soft.classic, decision),
             GroupCall::DescribeGroups(ids) => soft.classic.describe(context, &ids, store),
+            GroupCall::Rebalances(id) => GroupResponse::Rebalances(Ok(self.rebalances.of_group(&id))),
             GroupCall::ListGroups(request) => list_groups(&request, store, &soft.classic),
             GroupCall::DeleteGroups(ids) => delete_groups(context, &ids, &soft.classic, &mut soft.share, decision),
             GroupCall::MetadataChanged(change) => self.change_metadata(now, *change),
@@ -397,7 +401,16 @@ impl Machine for GroupCoordinator {
             return Outcome::reply(error_response(&request.call, error));
         }
         let mut effects = Effects::default();
+        let sender = Sender {
+            client_id: &request.context.client_id,
+            joining_member: match &request.call {
+                GroupCall::JoinGroup(request) => Some(request.member_id.clone()),
+                _ => None,
+            },
+        };
+        self.rebalances.settle(&self.store);
         let response = self.decide_call(now, &request.context, request.call, &mut effects);
+        self.rebalances.observe(now, &sender, &effects, &self.store);
         self.modern.members.set(self.timers.session_count());
         self.store.reserve(effects.records.len());
         let responses = effects.sends.into_iter().map(GroupSend::Response);

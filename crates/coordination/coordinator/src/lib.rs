@@ -15,6 +15,7 @@ mod event_macro;
 mod gauges;
 mod group;
 mod offsets;
+mod rebalance_history;
 mod record;
 mod rejection;
 mod request;
@@ -33,6 +34,7 @@ pub use group::{
     MigrationPolicy, ModernEvent, ShareEvent, ShareStateAction, ShareStateChange, ShareStateOutcome, StreamsEvent,
     StreamsHeartbeatResult, assignor, group_config,
 };
+pub use rebalance_history::Rebalance;
 pub use record::GroupRecord;
 pub use rejection::{error_response, reject_if_invalid};
 pub use request::{

@@ -72,6 +72,7 @@ pub fn error_response(call: &GroupCall, error: ErrorCode) -> GroupResponse {
         GroupCall::StreamsTopologyDescription(request) => {
             GroupResponse::StreamsTopologyDescription(default_error(&**request, error).into())
         }
+        GroupCall::Rebalances(_) => GroupResponse::Rebalances(Err(error)),
         GroupCall::SharePartitions(_) => GroupResponse::SharePartitions(Err(error)),
         GroupCall::AlterShareGroupOffsets(request) => {
             GroupResponse::AlterShareGroupOffsets(default_error(&**request, error).into())

@@ -156,6 +156,8 @@ pub enum GroupCall {
     },
     OffsetDelete(Box<OffsetDeleteRequest>),
     DescribeGroups(Vec<String>),
+    /// Lists the recent rebalances of a group of any type.
+    Rebalances(String),
     ListGroups(Box<ListGroupsRequest>),
     DeleteGroups(Vec<String>),
     /// The cluster's metadata has changed.
@@ -234,6 +236,7 @@ impl MetadataChange {
 /// The response to a [`GroupCall`]. A response variant is named after its call variant, and large variants are boxed.
 #[derive(Clone, Debug, PartialEq)]
 pub enum GroupResponse {
+    Rebalances(Result<Vec<crate::Rebalance>, ErrorCode>),
     JoinGroup(Box<JoinGroupResponse>),
     SyncGroup(Box<SyncGroupResponse>),
     Heartbeat(HeartbeatResponse),

@@ -62,6 +62,7 @@ impl Workload<'_> {
             | GroupCall::OffsetDelete(_)
             | GroupCall::StreamsTopologyDescription(_)
             | GroupCall::SharePartitions(_)
+            | GroupCall::Rebalances(_)
             | GroupCall::AlterShareGroupOffsets(_)
             | GroupCall::DeleteShareGroupOffsets(_)
             | GroupCall::ShareStateChanged(_)

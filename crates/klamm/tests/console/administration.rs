@@ -1,9 +1,8 @@
 //! Tests emptying a topic, deleting a group, the pages of a broker and of a streams group, and the cause of a rejected record.
 
-use klamm_client::ProducerConfig;
 use klamm_testkit::{join_streams_group, push_gauges};
 
-use super::console_node::{ConsoleNode, eventually, now, record, send};
+use super::console_node::{ConsoleNode, eventually, now, record};
 
 #[test]
 fn a_topic_is_emptied_only_after_confirmation() {
@@ -88,15 +87,12 @@ fn a_brokers_pages_show_its_partitions_disks_clients_and_configuration() {
     let console = ConsoleNode::start("");
     console.run("topics --create --topic wide --partitions 101");
     console.run("topics --create --topic t");
-    console.with_producer(ProducerConfig::default(), async |producer| {
-        send(producer, [record("t", 0, now(), "k", "v")]).await;
-        let clients = console.get("/brokers/1/clients?q=anonymous").rows();
-        let producers: Vec<_> = clients.iter().filter(|row| row[5] != "0").collect();
-        assert!(
-            producers.len() == 1 && producers[0][1..3] == ["User:ANONYMOUS", "127.0.0.1CLIENTS"],
-            "{clients:?}"
-        );
-    });
+    console.produce([record("t", 0, now(), "k", "v")]);
+    let clients = console.get("/brokers/1/clients?q=anonymous&sort=in").rows();
+    assert!(
+        clients[0][0].contains("User:ANONYMOUS127.0.0.1") && clients[0][7].ends_with("ago"),
+        "{clients:?}"
+    );
     assert!(console.get("/brokers/1/clients?q=unknown").rows().is_empty());
 
     let page = eventually("the disks are known", || {

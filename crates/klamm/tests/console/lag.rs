@@ -1,9 +1,10 @@
-//! Tests that the console, the metrics and the command-line tool report a group's time lag to within a second, and that an
+//! Tests that the console, the metrics and the command-line tool report a group's time lag by the arrival of its records, and that an
 //! offset reset matches its preview.
 
+use std::ops::Range;
+use std::time::Duration;
+
 use klamm_builders::requests::join_consumer_group;
-use klamm_client::ProducerConfig;
-use klamm_records::{Compression, CompressionType};
 use klamm_testkit::ConnectionOptions;
 
 use super::console_node::{ConsoleNode, eventually, now, record, send};
@@ -18,8 +19,17 @@ fn commit(console: &ConsoleNode, group: &str, topic: &str, offset: i64) {
     ));
 }
 
-/// Checks a group's lag. `since` is the timestamp of its first unread record, which is less than a minute old.
-fn check(console: &ConsoleNode, group: &str, records: i64, since: Option<i64>) {
+/// Returns the times between which the records of `action` have arrived, and waits so that later records are distinct.
+fn time_of(action: impl FnOnce()) -> Range<i64> {
+    let start = now();
+    action();
+    let arrival = start..now();
+    std::thread::sleep(Duration::from_secs(3));
+    arrival
+}
+
+/// Checks a group's lag. `arrival` is that of its first unread record.
+fn check(console: &ConsoleNode, group: &str, records: i64, arrival: Option<&Range<i64>>) {
     let from_page = || {
         let row = console.get(&format!("/group?id={group}")).rows().remove(0);
         let seconds = row[3].split(' ').collect::<Vec<_>>();
@@ -50,10 +60,11 @@ fn check(console: &ConsoleNode, group: &str, records: i64, since: Option<i64>) {
     });
     let sources: [(&str, LagSource<'_>); 3] = [("page", &from_page), ("tool", &from_tool), ("metrics", &from_metrics)];
     for (source, probe) in sources {
-        let age = || since.map_or(0.0, |since| (now() - since) as f64 / 1000.0);
-        let min = age() - 1.0;
+        let age = |since: Option<i64>| since.map_or(0.0, |since| (now() - since) as f64 / 1000.0);
+        // A scrape can return the result of the previous second.
+        let min = age(arrival.map(|arrival| arrival.end)) - 2.0;
         let (reported_records, seconds) = probe();
-        let max = age() + 1.0;
+        let max = age(arrival.map(|arrival| arrival.start)) + 1.0;
         assert!(
             reported_records == records && (min..=max).contains(&seconds),
             "{group} by {source}: {reported_records}, {seconds} s"
@@ -91,19 +102,15 @@ fn lag_is_unknown_if_an_assigned_partition_has_no_commit() {
 fn lag_is_accurate_for_stopped_slow_and_caught_up_consumers() {
     let console = ConsoleNode::start("");
     console.run("topics --create --topic t");
-    let start_time = now() - 30_000;
-    let config = ProducerConfig {
-        compression: Compression::with_default_level(CompressionType::Lz4),
-        ..ProducerConfig::default()
-    };
-    console.produce_with(config, (0..10).map(|n| record("t", 0, start_time + 3000 * n, "k", "v")));
+    // The event times are an hour old.
+    let produce = || console.produce((0..5).map(|_| record("t", 0, now() - 3_600_000, "k", "v")));
+    let [first, second] = [(); 2].map(|()| time_of(produce));
     commit(&console, "stopped", "t", 1);
     commit(&console, "done", "t", 10);
-    // Each record in a batch has its own timestamp.
-    for offset in [3, 7] {
+    for (offset, arrival) in [(3, &first), (7, &second)] {
         commit(&console, "slow", "t", offset);
-        check(&console, "slow", 10 - offset, Some(start_time + 3000 * offset));
-        check(&console, "stopped", 9, Some(start_time + 3000));
+        check(&console, "slow", 10 - offset, Some(arrival));
+        check(&console, "stopped", 9, Some(&first));
     }
     check(&console, "done", 0, None);
 
@@ -121,36 +128,70 @@ fn lag_is_accurate_for_stopped_slow_and_caught_up_consumers() {
 }
 
 #[test]
-fn time_lag_skips_transaction_markers_and_compaction_gaps() {
-    let console = ConsoleNode::start("");
+fn time_lag_skips_transaction_markers_and_has_a_lower_limit_after_a_restart() {
+    let mut console = ConsoleNode::start("");
     console.run("topics --create --topic moves");
-    console.run("topics --create --topic state --config cleanup.policy=compact --config segment.ms=1 --config min.cleanable.dirty.ratio=0");
-    let start_time = now() - 30_000;
-    let config = transactional_config("teller");
-    console.with_producer(config, async |producer| {
-        producer.init_transactions().await.unwrap();
-        for timestamp in [start_time, start_time + 10_000] {
-            send(producer, [record("moves", 0, timestamp, "k", "v")]).await;
+    let commit_one = || {
+        console.with_producer(transactional_config("teller"), async |producer| {
+            producer.init_transactions().await.unwrap();
+            send(producer, [record("moves", 0, now(), "k", "v")]).await;
             producer.commit().await.unwrap();
-        }
-    });
+        });
+    };
+    let [_, second] = [(); 2].map(|()| time_of(commit_one));
     eventually("both markers are written", || {
         (console.get("/topics/moves/messages").rows().len() == 4).then_some(())
     });
     commit(&console, "before-a-marker", "moves", 1);
-    check(&console, "before-a-marker", 3, Some(start_time + 10_000));
+    check(&console, "before-a-marker", 3, Some(&second));
     commit(&console, "before-the-last-marker", "moves", 3);
     check(&console, "before-the-last-marker", 1, None);
 
-    let keys = ["kept", "a", "a", "a", "last"];
-    for (n, key) in (0..).zip(keys) {
-        console.produce([record("state", 0, start_time + 5000 * n, key, "v")]);
-    }
-    eventually("the log is compacted", || {
-        (console.get("/topics/state/messages").rows().len() == 3).then_some(())
+    console.cluster.nodes[0].stop();
+    console.start_again("moves");
+    let lags: serde_json::Value = serde_json::from_str(&console.run("lag --json")).unwrap();
+    let [waiting, done] = [0, 1].map(|index| &lags["lags"][index]);
+    assert!(
+        waiting["lagSeconds"].as_f64() > Some(2.0) && waiting["isLagSecondsLowerLimit"] == true,
+        "{lags}"
+    );
+    assert_eq!(done["lagSeconds"], 0.0);
+}
+
+#[test]
+fn a_backlog_of_large_batches_has_its_lag() {
+    let console = ConsoleNode::start("");
+    console.run("topic create t -p 24");
+    console.produce((0..96).map(|n| record("t", n % 24, now(), "k", vec![b'v'; 900_000])));
+    commit(&console, "g", "t", 0);
+    assert_eq!(console.run("lag").lines().count(), 25);
+    assert!(
+        console
+            .metrics()
+            .contains("kafka_consumergroup_lag_sum{consumergroup=\"g\",topic=\"t\"} 96\n")
+    );
+}
+
+#[test]
+fn a_stopped_group_is_not_caught_up_with_records_in_a_partition_without_a_commit() {
+    let console = ConsoleNode::start("");
+    console.run("topic create t -p 3");
+    commit(&console, "g", "t:0", 0);
+    console.produce([record("t", 1, now(), "k", "v")]);
+    let described: serde_json::Value = serde_json::from_str(&console.run("group describe g --json")).unwrap();
+    let group = &described["groups"][0];
+    assert!(
+        group["totalLag"].is_null() && group["offsets"].as_array().unwrap().len() == 2,
+        "{group}"
+    );
+    assert_eq!(
+        console.get("/group?id=g").rows()[1][4..6],
+        ["no committed offset –", "1"]
+    );
+    let rows = eventually("the group is listed", || {
+        Some(console.get("/groups").rows()).filter(|rows| !rows.is_empty())
     });
-    commit(&console, "in-a-gap", "state", 1);
-    check(&console, "in-a-gap", 4, Some(start_time + 15_000));
+    assert_eq!(rows[0][3..], ["–"; 3]);
 }
 
 #[test]
@@ -174,29 +215,6 @@ fn lag_queries_are_not_counted_as_consumer_traffic_or_throttled() {
     ] {
         assert!(metrics.lines().any(|line| line == expected), "{expected}");
     }
-}
-
-#[test]
-fn a_batch_that_is_too_large_to_decompress_uses_its_header_timestamp() {
-    let console = ConsoleNode::start("");
-    console.run("topics --create --topic t");
-    let start_time = now() - 20_000;
-    let config = ProducerConfig {
-        compression: Compression::with_default_level(CompressionType::Zstd),
-        batch_bytes: 20 << 20,
-        request_bytes_max: 20 << 20,
-        linger: std::time::Duration::from_secs(1),
-        ..ProducerConfig::default()
-    };
-    console.produce_with(
-        config,
-        [
-            record("t", 0, start_time, "k", vec![0; 10 << 20]),
-            record("t", 0, start_time + 10_000, "k", "v"),
-        ],
-    );
-    commit(&console, "g", "t", 1);
-    check(&console, "g", 1, Some(start_time));
 }
 
 #[test]
@@ -235,7 +253,7 @@ fn offsets_are_reset_only_as_previewed() {
             .get(&format!("/group?id={group}"))
             .rows()
             .into_iter()
-            .map(|row| row[4].clone())
+            .filter_map(|row| row.get(4).cloned())
             .collect::<Vec<_>>()
     };
 

@@ -20,6 +20,7 @@ mod site;
 mod submissions;
 mod tiering;
 mod topics;
+mod usage;
 
 pub(crate) use console_node::{ConsoleNode, eventually, http_request, now, record};
 pub(crate) use identity_providers::Recipe;

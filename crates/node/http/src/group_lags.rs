@@ -1,7 +1,7 @@
 //! Computes the consumer lag, in records and in seconds, of the groups that this broker coordinates.
 //!
 //! Lag is computed only when metrics are scraped, using requests over the inter-broker listener. Coordinators supply the
-//! committed offsets. Partition leaders supply the end offsets and the timestamp of the first unread record.
+//! committed offsets. Partition leaders supply the end offsets, and how long the first unread record has waited.
 //!
 //! Metric names follow kafka_exporter and KMinion, including the topic metrics that their dashboards use. An additional
 //! metric reports the lag in seconds. Lag that cannot be determined is omitted, and the omissions are counted.
@@ -84,9 +84,7 @@ impl GroupLags {
         let position = fetch_group_positions(&self.brokers, self.node_id.0, |_| true).await?;
         let unread = self.brokers.find_unread_records(&position).await;
         let lag = |position: GroupPosition| GroupLag {
-            unread: unread
-                .get(&(position.partition.clone(), position.offset))
-                .and_then(|result| result.ok()),
+            unread: position.find_in(&unread).ok(),
             position,
         };
         // Skip deleted topics, because their committed offsets are removed only shortly after the deletion.
@@ -118,7 +116,6 @@ impl Collect for GroupLags {
         type Sums = (Option<i64>, i64);
         self.collect_topics(samples);
         let latest = self.latest.lock();
-        let now = self.io.clock.wall().0;
         let is_exported = |lag: &&GroupLag| lag.position.group.len() <= GROUP_ID_BYTES_MAX;
         let unknown = latest.as_ref().map_or(1, |all| {
             all.iter()
@@ -128,7 +125,7 @@ impl Collect for GroupLags {
         samples.push(Sample::count(&UNKNOWN, Vec::new(), unknown));
         let mut sums: BTreeMap<(&str, &str), Sums> = BTreeMap::new();
         for GroupLag { position, unread } in latest.iter().flatten().filter(is_exported) {
-            let lag = unread.map(|unread| position.lag(&unread, now));
+            let lag = unread.map(|unread| position.lag(&unread));
             let group = &*position.group;
             let topic = position.partition.topic.as_str();
             let partition = position.partition.partition.to_string();
@@ -138,10 +135,10 @@ impl Collect for GroupLags {
             };
             let mut gauge = |metric, names, value| samples.push(Sample::gauge(metric, labels(names), value));
             gauge(&OFFSET, EXPORTER, position.offset);
-            if let Some((records, seconds)) = lag {
+            if let Some((records, wait)) = lag {
                 gauge(&LAG, EXPORTER, records);
-                if let Some(seconds) = seconds {
-                    gauge(&LAG_SECONDS, EXPORTER, seconds.round() as i64);
+                if let Some(wait) = wait {
+                    gauge(&LAG_SECONDS, EXPORTER, wait.seconds().round() as i64);
                 }
                 gauge(&KMINION_LAG, KMINION, records);
             }

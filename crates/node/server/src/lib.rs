@@ -36,6 +36,7 @@ pub(crate) mod quota;
 pub(crate) mod request;
 pub(crate) mod session;
 pub(crate) mod telemetry;
+pub(crate) mod usage;
 
 pub use audit::{AUDIT_CLIENT, Audit, AuditFileError, AuditTopicChannels, AuditedConsoleChange, AuditedRegistryChange};
 pub use authentication::{PasswordVerifier, StoredPassword};

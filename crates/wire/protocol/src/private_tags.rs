@@ -36,6 +36,10 @@ private_tags! {
         /// An empty field by which a broker withdraws that consent. The response has the offset of the confirming record, as an INT64.
         WITHDRAWAL_TAG = 0x4b71;
     }
+    DescribeGroups {
+        /// An empty field that requests the recent rebalances of the first group instead of descriptions. The response has them as JSON.
+        REBALANCES_TAG = 0x4b81;
+    }
     DescribeLogDirs {
         /// The request has a query for state that Kafka's protocol cannot describe, and the response has the result, both as JSON.
         BROKER_QUERY_TAG = 0x4b80;
@@ -51,6 +55,9 @@ private_tags! {
     ListOffsets {
         /// An empty field of a requested partition. The partition's response then has a summary of the replica's log.
         LOG_SUMMARY_TAG = 0x4b62;
+        /// A requested partition has INT64 offsets. Its response has the milliseconds for which each record has been in the log, as an
+        /// INT64, and whether that is only a lower limit, as a BOOLEAN.
+        WAIT_TIMES_TAG = 0x4b82;
     }
     OffsetCommit {
         /// AlterShareGroupOffsets has the same field.

@@ -1,8 +1,7 @@
-//! Queries about one broker: its replicas with their sizes and log directories, and its connected clients.
+//! Queries about one broker: its replicas with their sizes and log directories.
 
 use std::collections::BTreeMap;
 
-use klamm_channels::{BrokerQuery, ClientList};
 use klamm_types::{NodeId, TopicPartition};
 
 use super::Cluster;
@@ -35,9 +34,4 @@ pub(crate) async fn replica_storage(
         }
     }
     Ok(replicas)
-}
-
-/// Returns the broker's clients, or `None` if the broker does not report them.
-pub(crate) async fn clients(cluster: &Cluster, broker: NodeId) -> Result<Option<ClientList>, Failure> {
-    Ok(BrokerQuery::Clients.send(&cluster.brokers, broker.0).await?.clients)
 }

@@ -144,7 +144,9 @@ impl Change {
     }
 
     fn may_result_from(&self, request: &RecentChange) -> bool {
-        (self.kind, &self.name, self.activity) == (request.kind.as_str(), &request.name, request.activity.as_str())
+        let is_same = (self.kind, &self.name) == (request.kind.as_str(), &request.name);
+        (is_same || self.kind == MULTIPLE_TOPICS && request.kind == TOPIC)
+            && self.activity == request.activity
             && request.at.abs_diff(self.at) <= TIME_SKEW_MS_MAX
     }
 }
@@ -284,9 +286,10 @@ impl ChangeCollector<'_> {
 
     /// Summarizes the leader, ISR and reassignment changes of all partitions in one entry.
     fn collect_partitions(&mut self, is_counted: &dyn Fn(&str) -> bool) {
-        let mut counts = [0_usize; 6];
+        let mut counts = [0_usize; 7];
         let mut first = None;
         let mut is_one_topic = true;
+        let mut is_requested = false;
         for change in self.delta.changed_partitions() {
             let (Some(before), Some(after)) = (change.before, change.after) else {
                 continue;
@@ -295,18 +298,26 @@ impl ChangeCollector<'_> {
                 continue;
             }
             let is_moved = before.replicas != after.replicas;
+            let has_ended = is_moved && !after.is_reassigning();
+            let is_cancelled = has_ended
+                && before
+                    .adding_replicas
+                    .iter()
+                    .any(|added| !after.replicas.contains(added));
             let kinds = [
                 before.has_leader() && !after.has_leader(),
                 after.has_leader() && before.leader != after.leader,
                 !is_moved && after.isr.len() < before.isr.len(),
                 !is_moved && after.isr.len() > before.isr.len(),
                 is_moved && after.is_reassigning(),
-                is_moved && !after.is_reassigning(),
+                has_ended && !is_cancelled,
+                is_cancelled,
             ];
             counts
                 .iter_mut()
                 .zip(kinds)
                 .for_each(|(count, applies)| *count += usize::from(applies));
+            is_requested |= is_moved && (after.is_reassigning() || is_cancelled || !before.is_reassigning());
             is_one_topic &= first.get_or_insert(change.topic).id == change.topic.id;
         }
         let nonzero = counts.iter().zip(PARTITION_EVENTS).filter(|(count, _)| **count > 0);
@@ -314,12 +325,11 @@ impl ChangeCollector<'_> {
             .map(|(count, event)| format!("{} {event}.", plural(count, "partition")))
             .collect();
         match first.filter(|_| !sentence.is_empty()) {
-            Some(topic) if is_one_topic => {
-                // Set the audit activity only for a reassignment, because other partition changes have no client request to
-                // be matched with.
-                let activity = if counts[4] > 0 { "Update" } else { "" };
-                self.add_automatic(TOPIC, topic.name.to_string(), activity, sentence.join(" "));
+            Some(topic) if is_one_topic && is_requested => {
+                self.add_requested(TOPIC, &topic.name, "Update", sentence.join(" "))
             }
+            Some(topic) if is_one_topic => self.add_automatic(TOPIC, topic.name.to_string(), "", sentence.join(" ")),
+            Some(_) if is_requested => self.add_requested(MULTIPLE_TOPICS, "", "Update", sentence.join(" ")),
             Some(_) => self.add_automatic(MULTIPLE_TOPICS, String::new(), "", sentence.join(" ")),
             None => {}
         }
@@ -453,13 +463,14 @@ fn differences<'a, K: Ord, V: PartialEq>(
 
 pub(crate) const TOPIC: &str = "topic";
 pub(crate) const MULTIPLE_TOPICS: &str = "multiple topics";
-const PARTITION_EVENTS: [&str; 6] = [
+const PARTITION_EVENTS: [&str; 7] = [
     "went offline",
     "changed leader",
     "lost an in-sync replica",
     "gained an in-sync replica",
     "started reassignment",
     "finished reassignment",
+    "cancelled reassignment",
 ];
 /// The maximum number of changes kept. The limit applies separately to requested and to automatic changes.
 const CHANGES_MAX: usize = 200;

@@ -2,7 +2,8 @@
 //! group, its topology. Also deletes groups.
 
 use klamm_client::{
-    ClientError, GroupPosition, UnreadByPosition, decode_assignment, fetch_positions, list_coordinator_groups,
+    ClientError, GroupPosition, Rebalance, UnreadByPosition, decode_assignment, fetch_positions,
+    list_coordinator_groups,
 };
 use klamm_coordinator_runtime::{GROUP_METADATA_TOPIC, coordinator_partition};
 use klamm_protocol::messages::streams_group_describe_response as streams;
@@ -117,6 +118,17 @@ impl Cluster {
 
     pub(crate) async fn unread(&self, positions: &[GroupPosition]) -> UnreadByPosition {
         self.brokers.find_unread_records(positions).await
+    }
+
+    /// Returns the partitions of the groups' topics that have no position.
+    pub(crate) fn find_uncommitted(&self, positions: &[GroupPosition]) -> Vec<GroupPosition> {
+        GroupPosition::find_uncommitted(positions, |name| {
+            self.topic(name).map_or(0, |topic| topic.partitions.len())
+        })
+    }
+
+    pub(crate) async fn rebalances(&self, group: &Group) -> Result<Option<Vec<Rebalance>>, Failure> {
+        Ok(self.admin_for(group.coordinator).rebalances(&group.id).await?)
     }
 
     /// Deletes a group that has no members, with its offsets.

@@ -41,9 +41,10 @@ pub(crate) struct GroupLag {
 pub(crate) struct Lag {
     pub(crate) records: i64,
     pub(crate) seconds: f64,
-    /// Whether the real lag may be higher, because a leader or remote storage did not respond, or because an assigned partition
-    /// has no committed offset.
+    /// Whether the real lag may be higher, because a leader did not respond, or because a partition has no committed offset.
     pub(crate) is_partial: bool,
+    /// Whether `seconds` is only a lower limit, because a leader has restarted or runs Apache Kafka.
+    pub(crate) is_time_partial: bool,
 }
 
 /// Lag samples, oldest first: the time in milliseconds since the Unix epoch, and the lag in records.
@@ -125,7 +126,7 @@ impl Lags {
     }
 
     /// Adds the lag of `groups`. `positions` must be ordered by group, then by topic.
-    fn add(&mut self, groups: &[ListedGroup], positions: &[GroupPosition], unread: &UnreadByPosition, now: i64) {
+    fn add(&mut self, groups: &[ListedGroup], positions: &[GroupPosition], unread: &UnreadByPosition) {
         for listed in groups {
             let group = GroupLag {
                 kind: listed.group_type.to_lowercase(),
@@ -143,7 +144,7 @@ impl Lags {
             };
             let lag: Lag = topic_positions
                 .iter()
-                .map(|position| Lag::at_position(position, unread, now))
+                .map(|position| Lag::at_position(position, unread))
                 .sum();
             group.lag = Some(group.lag.into_iter().chain([lag]).sum());
             self.topics
@@ -156,15 +157,14 @@ impl Lags {
 }
 
 impl Lag {
-    pub(crate) fn at_position(position: &GroupPosition, unread: &UnreadByPosition, now: i64) -> Self {
-        let unread = unread
-            .get(&(position.partition.clone(), position.offset))
-            .and_then(|found| found.ok());
-        let (records, seconds) = unread.map_or((0, None), |unread| position.lag(&unread, now));
+    pub(crate) fn at_position(position: &GroupPosition, unread: &UnreadByPosition) -> Self {
+        let found = position.find_in(unread).ok();
+        let (records, wait) = found.map_or((0, None), |unread| position.lag(&unread));
         Self {
             records,
-            seconds: seconds.unwrap_or(0.0),
-            is_partial: seconds.is_none(),
+            seconds: wait.unwrap_or_default().seconds(),
+            is_partial: found.is_none(),
+            is_time_partial: wait.is_none_or(|wait| wait.is_lower_limit),
         }
     }
 
@@ -180,28 +180,32 @@ impl std::iter::Sum for Lag {
             records: sum.records.saturating_add(lag.records),
             seconds: sum.seconds.max(lag.seconds),
             is_partial: sum.is_partial || lag.is_partial,
+            is_time_partial: sum.is_time_partial || lag.is_time_partial,
         })
     }
 }
 
 impl Trend {
-    /// Returns the lag growth in records per second over the last five minutes, or over the available history.
+    /// Returns the lag's growth in records per second over the last minute. It is zero unless the last seconds confirm it.
     pub(crate) fn slope(&self) -> Option<f64> {
         let (last, earlier) = self.0.split_last()?;
-        let first = earlier
-            .iter()
-            .find(|(at, _)| last.0 - at <= SLOPE_MS)
-            .or(earlier.last())?;
-        Some((last.1 - first.1) as f64 * 1000.0 / (last.0 - first.0).max(1) as f64)
+        let slope_over = |span_ms: i64| {
+            let first = earlier.iter().min_by_key(|(at, _)| (last.0 - at).abs_diff(span_ms))?;
+            let elapsed_ms = Some(last.0 - first.0).filter(|ms| (1..=2 * SLOPE_MS).contains(ms))?;
+            Some((last.1 - first.1) as f64 * 1000.0 / elapsed_ms as f64)
+        };
+        let (slope, recent) = slope_over(SLOPE_MS).zip(slope_over(SLOPE_MS / 4))?;
+        Some(if slope * recent > 0.0 { slope } else { 0.0 })
     }
 
-    /// Adds a lag sample. If the history is then too long, removes the sample whose two neighbors are closest together in
-    /// time.
+    /// Adds a lag sample. If the history is then too long, removes the sample whose two neighbors are closest together. The last
+    /// minute keeps more detail.
     fn record(&mut self, now: i64, records: i64) {
         self.0.retain(|(at, _)| (now - TREND_MS..now).contains(at));
         self.0.push((now, records));
         if self.0.len() > TREND_POINTS_MAX {
-            let closest = (1..self.0.len() - 1).min_by_key(|at| self.0[at + 1].0 - self.0[at - 1].0);
+            let weight = |at: usize| if now - self.0[at].0 <= SLOPE_MS { 12 } else { 1 };
+            let closest = (1..self.0.len() - 1).min_by_key(|at| (self.0[at + 1].0 - self.0[at - 1].0) * weight(*at));
             self.0.remove(closest.unwrap_or(0));
         }
         self.0.shrink_to_fit();
@@ -211,7 +215,7 @@ impl Trend {
 pub(super) async fn query(cluster: Cluster, previous: Option<Arc<Lags>>) -> Lags {
     let brokers = &cluster.brokers;
     let lags = Mutex::new(Lags::default());
-    let uncommitted = Mutex::new(Vec::new());
+    let uncommitted = Mutex::new(BTreeSet::new());
     let query_coordinator = async |broker: NodeId| {
         // Process the groups in batches and sum each batch immediately, because the per-partition data of all groups would
         // take megabytes.
@@ -220,7 +224,12 @@ pub(super) async fn query(cluster: Cluster, previous: Option<Arc<Lags>>) -> Lags
             .chunks(GROUPS_PER_BATCH)
         {
             let positions = fetch_positions(brokers, broker.0, groups).await?;
-            let unread = brokers.find_unread_records(&positions).await;
+            let others = cluster.find_uncommitted(&positions);
+            let unread = brokers.find_unread_records(&[&positions[..], &others].concat()).await;
+            let with_records = others.into_iter().filter(|position| position.may_have_records(&unread));
+            uncommitted
+                .lock()
+                .extend(with_records.map(|position| (position.group, position.partition.topic)));
             for groups in groups.chunks(DESCRIPTIONS_IN_FLIGHT_MAX) {
                 let queries: Vec<_> = groups
                     .iter()
@@ -230,7 +239,7 @@ pub(super) async fn query(cluster: Cluster, previous: Option<Arc<Lags>>) -> Lags
                     uncommitted.lock().extend(topics?);
                 }
             }
-            lags.lock().add(groups, &positions, &unread, cluster.now());
+            lags.lock().add(groups, &positions, &unread);
         }
         Ok::<_, ClientError>(())
     };
@@ -294,8 +303,8 @@ async fn find_uncommitted_topics(
 pub(crate) const TREND_MS: i64 = 3_600_000;
 const GROUPS_PER_BATCH: usize = 100;
 const DESCRIPTIONS_IN_FLIGHT_MAX: usize = 10;
-const SLOPE_MS: i64 = 300_000;
-const TREND_POINTS_MAX: usize = 48;
+const SLOPE_MS: i64 = 60_000;
+const TREND_POINTS_MAX: usize = 60;
 
 #[cfg(test)]
 mod tests {
@@ -319,5 +328,14 @@ mod tests {
             "{trend:?}"
         );
         assert_eq!(trend.slope(), Some(7.0));
+    }
+
+    #[test]
+    fn a_consumer_that_hangs_stops_catching_up_within_half_a_minute() {
+        let mut trend = Trend::default();
+        for second in (0..=3630).step_by(2) {
+            trend.record(second * 1000, 500_000 - 100 * second.min(3600));
+        }
+        assert_eq!(trend.slope(), Some(0.0));
     }
 }

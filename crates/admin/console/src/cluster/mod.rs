@@ -105,12 +105,15 @@ impl Surveys {
             metadata: Survey::new(io, reuse_min, move |_| metadata_check::query(for_metadata.clone())),
             disks: Survey::new(io, reuse_min, move |_| disks::query(for_disks.clone())),
             record_counts: Survey::new(io, reuse_min, move |_| record_counts::query(for_counts.clone())),
-            traffic: Survey::new(io, Duration::ZERO, move |_| traffic::query(for_traffic.clone())),
+            traffic: Survey::new(io, Duration::ZERO, move |previous| {
+                traffic::query(for_traffic.clone(), previous)
+            }),
             lags: Survey::new(io, reuse_min, move |previous| lags::query(for_lags.clone(), previous)),
             balance: balance::survey(cluster),
             mirrors: Survey::new(io, reuse_min, move |_| mirrors::query(for_mirrors.clone())),
         };
         threads.spawn(0, TaskKind::Survey, |_| surveys.lags.clone().run_periodically());
+        threads.spawn(0, TaskKind::Survey, |_| surveys.traffic.clone().run_periodically());
         surveys
     }
 }

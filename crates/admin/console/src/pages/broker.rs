@@ -1,11 +1,9 @@
-//! `/brokers/ID` and `/brokers/ID/clients`: one broker's disks, partitions and connected clients, and the header shared by all
-//! its pages.
+//! `/brokers/ID`: one broker's disks and partitions, and the header shared by all its pages.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::extract::{Path, Query};
-use klamm_channels::{ClientList, ClientSummary};
 use klamm_metadata::{BrokerRegistration, MetadataImage, PartitionRegistration};
 use klamm_types::{NodeId, TopicPartition};
 use maud::{Html, html};
@@ -16,9 +14,7 @@ use crate::cluster::Cluster;
 use crate::cluster::broker::{self, ReplicaStorage};
 use crate::cluster::disks::BrokerProblems;
 use crate::failure::Failure;
-use crate::render::{
-    Paging, bytes, count, endpoint_host, figure, freshness, list, name, or_dash, plural, table, topic_link,
-};
+use crate::render::{Paging, bytes, count, endpoint_host, figure, freshness, list, name, or_dash, table, topic_link};
 use crate::visitor::{Permission, Visitor};
 
 #[derive(Default, Deserialize)]
@@ -106,36 +102,6 @@ pub(crate) async fn page(
     Ok(broker_layout(&visitor, broker.id, "", body).live())
 }
 
-pub(crate) async fn clients_page(
-    Visit(console, visitor): Visit,
-    Path(id): Path<i32>,
-    Query(params): Query<Params>,
-) -> PageResult {
-    visitor.require(Permission::ViewActivity)?;
-    let broker = registration(&console.cluster, id)?;
-    let clients = if broker.is_fenced {
-        Err(Failure::unavailable(
-            "The broker is fenced, so its clients cannot be listed.",
-        ))
-    } else {
-        broker::clients(&console.cluster, broker.id).await
-    };
-    let body = html! {
-        form.row role="search" { (field("Client ID, principal or address contains", "q", &params.q, "")) button { "Search" } }
-        div #clients data-live {
-            @match &clients {
-                Ok(Some(clients)) => (client_table(broker.id, clients, &params)),
-                Ok(None) => p.notice {
-                    "This broker does not report its clients. Only Klamm brokers with klamm.console.listeners set report them, "
-                    "and only if the console's principal has ClusterAction."
-                },
-                Err(failure) => (failure),
-            }
-        }
-    };
-    Ok(broker_layout(&visitor, broker.id, "/clients", body).live())
-}
-
 pub(super) fn registration(cluster: &Cluster, id: i32) -> Result<Arc<BrokerRegistration>, Failure> {
     let broker = cluster.published().image.cluster.brokers.get(&NodeId(id)).cloned();
     broker.ok_or_else(|| Failure::not_found(format!("Broker {id} does not exist.")))
@@ -148,7 +114,7 @@ pub(super) fn broker_layout(visitor: &Visitor, broker: NodeId, tab: &str, body: 
         heading: &format!("Broker {broker}"),
         tabs: &[
             Tab::new("", "Overview", None),
-            Tab::new("/clients", "Clients", Permission::ViewActivity),
+            Tab::new("/clients", "Clients", Permission::DescribeCluster),
             Tab::new("/configs", "Configuration", Permission::DescribeClusterConfigs),
         ],
         selected: tab,
@@ -239,46 +205,6 @@ fn partitions(replicas: &[Replica<'_>], storage: &BTreeMap<TopicPartition, Repli
         }
     };
     table("Partitions", head, rows)
-}
-
-fn client_table(broker: NodeId, list: &ClientList, params: &Params) -> Html {
-    let filter = params.q.trim().to_lowercase();
-    let is_match = |client: &&ClientSummary| {
-        [&client.client_id, &client.principal, &client.address]
-            .iter()
-            .any(|text| text.to_lowercase().contains(&filter))
-    };
-    let mut clients: Vec<&ClientSummary> = list.clients.iter().filter(is_match).collect();
-    // Sort by name, so that the rows keep their places while the page refreshes.
-    clients.sort();
-    let paging = Paging::new(&params.page, clients.len());
-    let head = html! {
-        th { "Client ID" } th { "Principal" } th { "Address" } th.n { "Connections" } th.n { "Requests" } th.n { "Produce" }
-        th.n { "Fetch" } th.n { "Received" }
-    };
-    let rows = html! {
-        @for client in paging.rows(&clients) {
-            tr {
-                td.name { (name(&client.client_id)) @if !client.software.is_empty() { div.faint { (name(&client.software)) } } }
-                td.name { (name(&client.principal)) }
-                td { (name(&client.address)) div.faint { (name(&client.listener)) } }
-                @for number in [client.connections, client.requests, client.produce_requests, client.fetch_requests] { td.n { (count(number)) } }
-                td.n { (bytes(client.request_bytes as f64)) }
-            }
-        }
-    };
-    html! {
-        @if list.total > list.clients.len() {
-            p.notice.warn { "The broker has " (plural(list.total, "client")) ". Only the " (count(list.clients.len())) " with the most requests are listed." }
-        }
-        @if clients.is_empty() {
-            p.notice { "No clients match the search." }
-        } @else {
-            (table("Clients", head, rows))
-            (paging.links(&format!("/brokers/{broker}/clients"), &[("q", &params.q)], "page"))
-            p.faint { "The counts cover the connections that are open now, since they were opened. Other brokers and the console are clients too." }
-        }
-    }
 }
 
 const ROLES: [(&str, &str); 5] = [

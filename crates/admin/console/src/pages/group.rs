@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use axum::extract::Query;
-use klamm_client::{GroupPosition, UnreadByPosition};
+use klamm_client::{GroupPosition, Rebalance, UnreadByPosition};
 use klamm_types::TopicPartition;
 use maud::{Html, html};
 use serde::Deserialize;
@@ -15,8 +15,8 @@ use crate::cluster::groups::{Group, Member};
 use crate::cluster::lags::{Lag, TREND_MS};
 use crate::failure::Failure;
 use crate::render::{
-    Chart, Paging, Series, count, figure, first_few, freshness, lag_records, lag_time, list, name, or_dash, plural,
-    table, topic_link, topic_url, url,
+    Chart, Name, Paging, Series, count, duration, figure, first_few, freshness, lag_records, lag_time, list, name,
+    or_dash, plural, table, time, topic_link, topic_url, url,
 };
 use crate::visitor::{Permission, Visitor};
 
@@ -30,7 +30,7 @@ pub(crate) struct Params {
     done: String,
 }
 
-/// A partition that has a committed offset or is assigned to a member.
+/// A partition that has a committed offset, is assigned to a member, or has records and belongs to one of the group's topics.
 #[derive(Default)]
 struct Row<'a> {
     position: Option<&'a GroupPosition>,
@@ -44,27 +44,26 @@ pub(crate) async fn page(Visit(console, visitor): Visit, Query(params): Query<Pa
     if group.has_hidden_members {
         (group.members, group.details) = Default::default();
     }
-    let rows = rows_of(&group);
+    let mut uncommitted = console.cluster.find_uncommitted(&group.positions);
+    let (ends, rebalances) = tokio::join!(console.cluster.unread(&uncommitted), console.cluster.rebalances(&group));
+    uncommitted.retain(|position| position.may_have_records(&ends));
+    let rows = rows_of(&group, &uncommitted);
     let paging = Paging::new(&params.page, rows.len());
     let shown: Vec<GroupPosition> = paging
         .rows(&rows)
         .iter()
         .filter_map(|(_, row)| row.position.cloned())
         .collect();
-    let unread = console.cluster.unread(&shown).await;
+    let mut unread = console.cluster.unread(&shown).await;
+    unread.extend(ends);
     let now = console.cluster.now();
     let surveyed = lags.as_ref().and_then(|lags| lags.groups.get(group.id.as_str()));
     let lag = if paging.is_single_page() {
-        (!shown.is_empty()).then(|| {
-            shown
-                .iter()
-                .map(|position| Lag::at_position(position, &unread, now))
-                .sum()
-        })
+        (!shown.is_empty()).then(|| shown.iter().map(|position| Lag::at_position(position, &unread)).sum())
     } else {
         surveyed.and_then(|surveyed| surveyed.lag)
     };
-    // The lag is incomplete if an assigned partition has no committed offset, because its position is unknown.
+    // The lag is incomplete if a partition has no committed offset, because its position is unknown.
     let is_uncommitted = rows.iter().any(|(_, row)| row.position.is_none());
     let lag = lag.map(|lag: Lag| Lag {
         is_partial: lag.is_partial || is_uncommitted,
@@ -91,10 +90,11 @@ pub(crate) async fn page(Visit(console, visitor): Visit, Query(params): Query<Pa
             }
             section {
                 h2 { "Partitions" }
-                (partitions(&group, paging.rows(&rows), &unread, now))
+                (partitions(&group, paging.rows(&rows), &unread))
                 (paging.links("/group", &[("id", &group.id)], "page"))
             }
             section { h2 { "Members" } (members(&group, &params.members)) }
+            section { h2 { "Recent rebalances" } @match &rebalances { Ok(all) => (rebalance_table(all.as_deref())), Err(failure) => (failure) } }
             @if group.kind == "streams" { (streams::sections(&group, &params.members, &params.topology)) }
         }
     };
@@ -139,8 +139,8 @@ fn description(group: &Group) -> Html {
     }
 }
 
-fn rows_of(group: &Group) -> Vec<(&TopicPartition, Row<'_>)> {
-    let mut rows: BTreeMap<&TopicPartition, Row<'_>> = BTreeMap::new();
+fn rows_of<'a>(group: &'a Group, uncommitted: &'a [GroupPosition]) -> Vec<(&'a TopicPartition, Row<'a>)> {
+    let mut rows = BTreeMap::from_iter(uncommitted.iter().map(|position| (&position.partition, Row::default())));
     for position in &group.positions {
         rows.entry(&position.partition).or_default().position = Some(position);
     }
@@ -153,19 +153,18 @@ fn rows_of(group: &Group) -> Vec<(&TopicPartition, Row<'_>)> {
     rows.into_iter().collect()
 }
 
-fn partitions(group: &Group, rows: &[(&TopicPartition, Row<'_>)], unread: &UnreadByPosition, now: i64) -> Html {
+fn partitions(group: &Group, rows: &[(&TopicPartition, Row<'_>)], unread: &UnreadByPosition) -> Html {
     let is_share_group = group.kind == "share";
     let row = |partition: &TopicPartition, row: &Row<'_>| {
-        let lag = row.position.map(|position| Lag::at_position(position, unread, now));
-        let found = row
-            .position
-            .and_then(|position| unread.get(&(partition.clone(), position.offset))?.ok());
+        let lag = row.position.map(|position| Lag::at_position(position, unread));
+        let offset = row.position.map_or(i64::MAX, |position| position.offset);
+        let found = unread.get(&(partition.clone(), offset)).and_then(|found| found.ok());
         let warning = match (row.position, found) {
             (None, _) if is_share_group => Some("no start offset"),
             (None, _) => Some("no committed offset"),
             (Some(position), Some(found)) if position.offset > found.end_offset => Some("beyond the end offset"),
             (_, found) => found
-                .filter(|found| found.has_deleted_records)
+                .filter(|found| offset < found.start_offset)
                 .map(|_| "unread records deleted"),
         };
         let next = |position: &GroupPosition| {
@@ -231,6 +230,26 @@ fn members(group: &Group, page: &str) -> Html {
             (table("Members", head, rows))
             (paging.links("/group", &[("id", &group.id)], "members"))
         }
+    }
+}
+
+fn rebalance_table(rebalances: Option<&[Rebalance]>) -> Html {
+    let Some(rebalances) = rebalances else {
+        return html! { p.faint { "The coordinator runs Apache Kafka or an earlier release, and keeps no history." } };
+    };
+    let rows = html! {
+        @for rebalance in rebalances {
+            tr {
+                td { (time(rebalance.started_at)) }
+                td.n { @match rebalance.duration_ms { Some(ms) => (duration(ms as f64 / 1000.0)), None => span.tag.warn { "in progress" } } }
+                td.name { (name(&rebalance.client_id)) div.faint { (name(&rebalance.member_id)) } }
+                td.prose { (Name(&rebalance.cause, 256)) }
+            }
+        }
+    };
+    html! {
+        @if !rebalances.is_empty() { (table("Rebalances", html! { th { "Start" } th.n { "Duration" } th { "Member" } th { "Cause" } }, rows)) }
+        p.faint { "The history is in the coordinator's memory, so it starts again when the coordinator changes." }
     }
 }
 

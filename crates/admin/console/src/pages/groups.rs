@@ -80,8 +80,8 @@ fn listing(lags: &Lags, params: &Params) -> Html {
             (table("Groups", head, rows))
             (paging.links("/groups", &[("q", &params.q), ("sort", &params.sort)], "page"))
             p.faint {
-                "Lag is the number of unconsumed records. Time lag is the age of the oldest one. A dash means unknown, and ≥ marks a "
-                "lower limit, for example if an assigned partition has no committed offset."
+                "Lag is the number of unconsumed records. Time lag is how long the oldest one has waited in the broker. A dash means unknown, and ≥ marks a "
+                "lower limit, for example if a partition has no committed offset."
             }
         }
     }
@@ -114,6 +114,7 @@ pub(super) fn points(trend: &Trend) -> Vec<(i64, f64)> {
 pub(super) fn trend(lag: Option<Lag>, trend: &Trend) -> Html {
     let description = lag.filter(|lag| !lag.is_partial).and_then(|lag| match trend.slope() {
         _ if lag.records == 0 => Some("caught up".to_owned()),
+        _ if !lag.is_time_partial && lag.seconds < COMMIT_SECONDS => Some("keeping up".to_owned()),
         Some(slope) if slope >= STEADY => Some(format!("growing by {}/s", rate(slope))),
         Some(slope) if slope <= -STEADY => Some(format!(
             "shrinking, caught up in {}",
@@ -124,5 +125,7 @@ pub(super) fn trend(lag: Option<Lag>, trend: &Trend) -> Html {
     or_dash(description)
 }
 
+/// A consumer commits every five seconds by default, so a shorter lag rises and falls without a trend.
+const COMMIT_SECONDS: f64 = 10.0;
 /// The slope, in records per second, below which the lag counts as steady.
 const STEADY: f64 = 0.05;

@@ -9,6 +9,7 @@ pub(crate) mod acls;
 pub(crate) mod balance;
 pub(crate) mod broker;
 pub(crate) mod changes;
+pub(crate) mod clients;
 mod config_confirmation;
 pub(crate) mod configs;
 pub(crate) mod group;
@@ -75,6 +76,7 @@ pub(crate) enum Section {
     Cluster,
     Topics,
     Groups,
+    Clients,
     Schemas,
     Mirrors,
     Balance,
@@ -190,7 +192,7 @@ impl Section {
             Self::Mirrors | Self::Balance | Self::Changes => {
                 &[Permission::DescribeCluster, Permission::DescribeClusterConfigs]
             }
-            Self::Acls | Self::Users => &[Permission::DescribeCluster],
+            Self::Clients | Self::Acls | Self::Users => &[Permission::DescribeCluster],
             Self::Quotas => &[Permission::DescribeClusterConfigs],
             Self::Cluster | Self::Topics | Self::Groups | Self::Schemas | Self::None => &[],
         }
@@ -413,10 +415,11 @@ fn sortable_header(label: &str, is_number: bool, is_selected: bool, url: &str) -
 
 const LOADED_PREFIX: &str = "loaded.";
 const TEXT_ROWS_MAX: usize = 30;
-const SECTIONS: [(Section, &str, &str); 10] = [
+const SECTIONS: [(Section, &str, &str); 11] = [
     (Section::Cluster, "/", "Cluster"),
     (Section::Topics, "/topics", "Topics"),
     (Section::Groups, "/groups", "Groups"),
+    (Section::Clients, "/clients", "Clients"),
     (Section::Schemas, "/subjects", "Schemas"),
     (Section::Mirrors, "/mirrors", "Mirrors"),
     (Section::Balance, "/balance", "Balance"),

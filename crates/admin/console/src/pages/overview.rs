@@ -1,6 +1,6 @@
 //! `/`: the cluster overview. Problems come first, then traffic, brokers, controllers and disks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use axum::Extension;
@@ -48,6 +48,7 @@ pub(crate) async fn page(State(console): ConsoleState, Extension(visitor): Visit
     let is_serving =
         |broker: &&Arc<BrokerRegistration>| broker.is_active() && !problems.unresponsive.contains(&broker.id);
     let serving = image.cluster.brokers.values().filter(is_serving).count();
+    let down = find_down_nodes(image, current_quorum, &problems);
     let latest = traffic.as_ref().and_then(|traffic| traffic.latest());
     let body = html! {
         h1 { "Cluster" }
@@ -63,9 +64,10 @@ pub(crate) async fn page(State(console): ConsoleState, Extension(visitor): Visit
             }
             section {
                 @for broker in problems.impairments.keys() { (impairment_notice(&visitor, *broker, &problems)) }
+                @if !down.is_empty() { p.notice.warn { "The cluster is not healthy, because these nodes are down or do not respond: " (list(&down)) "." } }
                 @if !unhealthy.is_empty() {
                     (unhealthy::summary(image, &unhealthy))
-                } @else if problems.unresponsive.is_empty() && problems.impairments.is_empty() {
+                } @else if down.is_empty() && problems.impairments.is_empty() {
                     (unhealthy::verdict(&visitor, is_current))
                 }
                 (acl_note(&visitor, "topics"))
@@ -88,6 +90,24 @@ pub(crate) async fn page(State(console): ConsoleState, Extension(visitor): Visit
         }
     };
     Page::new(Section::Cluster, "Cluster", body).live()
+}
+
+fn find_down_nodes(image: &MetadataImage, quorum: Option<&Quorum>, problems: &BrokerProblems) -> BTreeSet<i32> {
+    let fenced = image
+        .cluster
+        .brokers
+        .values()
+        .filter(|broker| broker.is_fenced)
+        .map(|broker| broker.id);
+    let silent = quorum.into_iter().flat_map(|quorum| {
+        let followers = quorum.voters.iter().filter(|voter| voter.id != quorum.leader);
+        followers.filter(|voter| voter.last_fetch_age_ms.is_none_or(|ms| ms >= UNRESPONSIVE_MS))
+    });
+    let brokers = fenced.chain(problems.unresponsive.iter().copied());
+    brokers
+        .map(|broker| broker.0)
+        .chain(silent.map(|voter| voter.id))
+        .collect()
 }
 
 fn chart(cluster: &Cluster, traffic: &Traffic) -> Html {

@@ -113,24 +113,8 @@ fn parse_limits(
                 "Clear “{label}”: connections are limited per IP address, and the rest per user or client ID."
             )));
         } else {
-            let size = || units::parse_bytes(text.trim_end_matches("/s")).filter(|_| key.ends_with("_byte_rate"));
-            let number = text.strip_suffix('%').filter(|_| key.ends_with("_percentage"));
-            let value = number
-                .unwrap_or(text)
-                .trim()
-                .parse()
-                .ok()
-                .or_else(|| Some(size()? as f64));
-            let value = value.filter(|value| value.is_finite() && *value > 0.0);
-            let invalid = || {
-                let sizes = if key.ends_with("_byte_rate") {
-                    " or bytes such as 10MiB,"
-                } else {
-                    ""
-                };
-                Failure::invalid(format!("“{label}” must be a positive number,{sizes} not “{text}”."))
-            };
-            limits.push((key, Some(value.ok_or_else(invalid)?)));
+            let invalid = |expected| Failure::invalid(format!("“{label}” must be {expected}, not “{text}”."));
+            limits.push((key, Some(units::parse_quota(key, text).map_err(invalid)?)));
         }
     }
     if limits.is_empty() && !is_existing {

@@ -56,6 +56,9 @@ pub(crate) async fn page(
             .and_then(|counts| counts.of(&topic))
     };
     let rates = traffic.as_ref().map(|traffic| traffic.topic_rates(&name));
+    let unreported = traffic
+        .as_ref()
+        .map(|traffic| super::overview::unreported_brokers_notice(traffic));
     let tiering = traffic.and_then(|traffic| traffic.tiered_topics.get(&name).copied());
     let body = html! {
         (confirmation(&params.done))
@@ -70,6 +73,7 @@ pub(crate) async fn page(
                 (figure("Consumed", or_dash(rates.map(|rates| format!("{}/s", bytes(rates.bytes_out.into()))))))
                 (figure("Retention", topics::visible_retention(cluster, &visitor, &name)))
             }
+            @if let Some(notice) = unreported { (notice) }
             @if records == Some(0) && bounds.values().any(|bounds| bounds.end > 0) {
                 p.faint {
                     "All records are deleted. The size includes their files until the brokers remove them, and the lag of a group "
@@ -98,6 +102,7 @@ pub(super) fn topic_layout(cluster: &Cluster, visitor: &Visitor, topic: &TopicIm
         Tab::new("", "Overview", Permission::DescribeTopic(name)),
         Tab::new("/messages", "Messages", Permission::ReadMessages(name)),
         Tab::new("/configs", "Configuration", Permission::DescribeTopicConfigs(name)),
+        Tab::new("/clients", "Clients", Permission::DescribeCluster),
         Tab::new("/produce", "Produce", Permission::Produce(name)),
         Tab::new("/extend", "Add partitions", Permission::AddPartitions(name)),
         Tab::new("/empty", "Empty", Permission::EmptyTopic(name)),
@@ -107,7 +112,7 @@ pub(super) fn topic_layout(cluster: &Cluster, visitor: &Visitor, topic: &TopicIm
         section: Section::Topics,
         heading: name,
         // An internal topic has only the tabs that change nothing.
-        tabs: if cluster.is_internal(name) { &tabs[..3] } else { &tabs },
+        tabs: if cluster.is_internal(name) { &tabs[..4] } else { &tabs },
         selected: tab,
     };
     page.render(visitor, |suffix| topic_url(name, suffix), body)

@@ -129,8 +129,8 @@ pub(crate) fn lag_records(lag: Option<Lag>) -> Html {
 /// Renders a time lag, highlighted if it is a minute or more.
 pub(crate) fn lag_time(lag: Option<Lag>) -> Html {
     or_dash(
-        lag.filter(|lag| !lag.is_partial || lag.records > 0)
-            .map(|lag| html! { span.late[lag.seconds >= 60.0] { (duration(lag.seconds)) } }),
+        lag.filter(|lag| !(lag.is_partial || lag.is_time_partial) || lag.seconds > 0.0)
+            .map(|lag| html! { span.late[lag.seconds >= 60.0] { @if lag.is_time_partial { "≥ " } (duration(lag.seconds)) } }),
     )
 }
 

@@ -15,6 +15,7 @@ use serde_json::Value;
 use super::fingerprints::Fingerprint;
 use super::schemas::Snapshot;
 use super::{acls, inventory};
+use crate::client_quotas::{self, QuotaEntity};
 use crate::text_file;
 
 #[derive(Debug, Default, PartialEq, Deserialize)]
@@ -102,9 +103,6 @@ pub(super) struct QuotaEntry {
     #[serde(deserialize_with = "unique_keys")]
     pub(super) limits: BTreeMap<String, f64>,
 }
-
-/// The name for each entity type (`user`, `client-id` or `ip`). `None` selects the default entity of that type.
-pub(super) type QuotaEntity = BTreeMap<String, Option<String>>;
 
 /// The positions of one group in one topic.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -299,11 +297,7 @@ impl ConfigEntry {
 impl QuotaEntry {
     /// Names the entity in messages.
     pub(super) fn subject(&self) -> String {
-        let parts = self.entity.iter().map(|(kind, name)| match name {
-            Some(name) => format!("{kind} '{name}'"),
-            None => format!("the default {kind}"),
-        });
-        parts.collect::<Vec<_>>().join(" and ")
+        client_quotas::describe(&self.entity)
     }
 }
 

@@ -1,16 +1,12 @@
 //! Exports and imports the quotas of users, client IDs and IP addresses.
 
-use std::collections::BTreeMap;
+use klamm_client::{Admin, ClientError};
 
-use klamm_client::{Admin, ClientError, Target};
-use klamm_protocol::messages::alter_client_quotas_request::{AlterClientQuotasRequest, EntityData, EntryData, OpData};
-use klamm_protocol::messages::{AlterClientQuotasResponse, DescribeClientQuotasRequest, DescribeClientQuotasResponse};
-use klamm_types::ErrorCode;
-
-use super::file::{Backup, QuotaEntity, QuotaEntry};
+use super::file::{Backup, QuotaEntry};
 use super::import::Importer;
 use super::journal::{HAS_OTHER_VALUE, Journal};
 use super::section::Section::Quotas;
+use crate::client_quotas::{self, read};
 use crate::failure::Outcome;
 
 pub(super) async fn export(admin: &Admin, backup: &mut Backup) -> Result<(), ClientError> {
@@ -51,46 +47,14 @@ pub(super) async fn import(importer: &Importer, entries: &[QuotaEntry], journal:
 }
 
 async fn alter(importer: &Importer, changes: &[QuotaEntry], journal: &mut Journal<'_, '_>) -> Outcome {
-    let entry_data = |change: &QuotaEntry| {
-        let entity = change.entity.iter().map(|(kind, name)| EntityData {
-            entity_type: kind.clone(),
-            entity_name: name.clone(),
-            ..Default::default()
-        });
-        let ops = change.limits.iter().map(|(key, value)| OpData {
-            key: key.clone(),
-            value: *value,
-            ..Default::default()
-        });
-        EntryData {
-            entity: entity.collect(),
-            ops: ops.collect(),
-            ..Default::default()
-        }
+    let to_change = |change: &QuotaEntry| {
+        client_quotas::to_change(
+            &change.entity,
+            change.limits.iter().map(|(key, value)| (key.as_str(), Some(*value))),
+        )
     };
-    let request = AlterClientQuotasRequest {
-        entries: changes.iter().map(entry_data).collect(),
-        validate_only: importer.options.is_dry_run,
-        ..Default::default()
-    };
-    let code = |r: &AlterClientQuotasResponse| ErrorCode(r.entries.first().map_or(0, |entry| entry.error_code));
-    let response = importer
-        .admin
-        .call("alterClientQuotas", Target::Any, &request, code)
-        .await?;
-    // The results are not in the order of the request.
-    let mut results = BTreeMap::new();
-    for entry in response.entries {
-        let entity: QuotaEntity = entry
-            .entity
-            .into_iter()
-            .map(|part| (part.entity_type, part.entity_name))
-            .collect();
-        results.insert(
-            entity,
-            ClientError::check(entry.error_code, entry.error_message.as_deref()),
-        );
-    }
+    let entries = changes.iter().map(to_change).collect();
+    let mut results = client_quotas::alter(&importer.admin, entries, importer.options.is_dry_run).await?;
     for change in changes {
         let limits: Vec<String> = change
             .limits
@@ -105,23 +69,6 @@ async fn alter(importer: &Importer, changes: &[QuotaEntry], journal: &mut Journa
         )?;
     }
     Ok(())
-}
-
-async fn read(admin: &Admin) -> Result<BTreeMap<QuotaEntity, BTreeMap<String, f64>>, ClientError> {
-    // A filter without components matches every entity.
-    let request = DescribeClientQuotasRequest::default();
-    let code = |response: &DescribeClientQuotasResponse| ErrorCode(response.error_code);
-    let response = admin.call("describeClientQuotas", Target::Any, &request, code).await?;
-    ClientError::check(response.error_code, response.error_message.as_deref())?;
-    let entries = response.entries.into_iter().flatten().map(|entry| {
-        let entity = entry
-            .entity
-            .into_iter()
-            .map(|part| (part.entity_type, part.entity_name));
-        let limits = entry.values.into_iter().map(|limit| (limit.key, limit.value));
-        (entity.collect(), limits.collect())
-    });
-    Ok(entries.collect())
 }
 
 const ENTITIES_PER_REQUEST_MAX: usize = 500;

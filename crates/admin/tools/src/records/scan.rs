@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use klamm_client::{Client, ConsumedRecord, ConsumerConfig, IsolationLevel, StartOffset};
+use klamm_types::TopicPartition;
 
+use super::selection::list_ranges;
 use super::tail::Ranges;
 use crate::failure::Failure;
 use crate::progress_bar::ProgressBar;
@@ -17,16 +19,7 @@ pub(super) struct Scan {
 
 impl Scan {
     pub(super) fn new(client: &Client, ranges: &Ranges, isolation: IsolationLevel, terminal: &Terminal<'_>) -> Self {
-        let config = ConsumerConfig {
-            isolation,
-            reset: StartOffset::Earliest,
-            end_offsets: Some(end_offsets(ranges)),
-            ..ConsumerConfig::default()
-        };
-        let mut source = RecordSource::for_partitions(client, config);
-        for (partition, range) in ranges {
-            source.assign(partition.clone(), StartOffset::At(range.start));
-        }
+        let source = open_source(client, ranges, isolation);
         let bar = ProgressBar::new("offsets searched", count_offsets(ranges), terminal);
         Self { source, bar }
     }
@@ -37,6 +30,39 @@ impl Scan {
             .advance(records.as_ref().map_or(0, Vec::len) as u64, terminal)?;
         Ok(records)
     }
+}
+
+/// Returns the timestamp of the first record from `offset` on, or `None` if there is none.
+pub(crate) async fn read_next_timestamp(
+    client: &Client,
+    partition: &TopicPartition,
+    offset: i64,
+) -> Result<Option<i64>, Failure> {
+    let mut ranges = list_ranges(client, std::slice::from_ref(partition), IsolationLevel::ReadUncommitted).await?;
+    ranges
+        .values_mut()
+        .for_each(|range| range.start = offset.clamp(range.start, range.end.max(range.start)));
+    let mut source = open_source(client, &ranges, IsolationLevel::ReadUncommitted);
+    while let Some(records) = source.next().await? {
+        if let Some(first) = records.first() {
+            return Ok(Some(first.timestamp));
+        }
+    }
+    Ok(None)
+}
+
+fn open_source(client: &Client, ranges: &Ranges, isolation: IsolationLevel) -> RecordSource {
+    let config = ConsumerConfig {
+        isolation,
+        reset: StartOffset::Earliest,
+        end_offsets: Some(end_offsets(ranges)),
+        ..ConsumerConfig::default()
+    };
+    let mut source = RecordSource::for_partitions(client, config);
+    for (partition, range) in ranges {
+        source.assign(partition.clone(), StartOffset::At(range.start));
+    }
+    source
 }
 
 pub(super) fn end_offsets(ranges: &Ranges) -> Arc<super::selection::Offsets> {

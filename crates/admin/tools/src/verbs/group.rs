@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_client::{Admin, ClientError};
+use klamm_client::{Admin, ClientError, GroupPosition, Rebalance};
 use klamm_protocol::messages::list_groups_response::ListedGroup;
 use klamm_types::TopicPartition;
 use serde_json::{Value, json};
 
 use super::output::{Columns, Output, format_fields, format_section};
 use super::seek::{self, SeekArgs};
+use super::time::format_time;
 use super::{Actions, Session};
 use crate::failure::{Failure, Outcome, failure};
 use crate::terminal::{Terminal, printable};
@@ -19,7 +20,7 @@ pub(super) enum Action {
     /// List the groups of all types
     #[command(alias = "ls")]
     List,
-    /// Show the members, offsets and lag of groups
+    /// Show the members, offsets, lag and recent rebalances of groups
     Describe {
         #[arg(value_name = "GROUP", required = true)]
         names: Vec<String>,
@@ -100,18 +101,66 @@ async fn describe(admin: &Admin, groups: &[&ListedGroup], output: &mut Output<'_
     let mut sections = Vec::new();
     for group in groups {
         let own = lags.iter().filter(|lag| *lag.position.group == *group.group_id);
-        let offsets = own.map(|lag| (lag.position.partition.clone(), lag.to_json())).collect();
-        let item = to_json(group, &fetch_members(admin, group).await?, offsets);
+        let mut offsets = BTreeMap::from_iter(own.clone().map(|lag| (lag.position.partition.clone(), lag.to_json())));
+        offsets.extend(list_uncommitted(admin, &Vec::from_iter(own.map(|lag| lag.position.clone()))).await?);
+        let mut item = to_json(group, &fetch_members(admin, group).await?, offsets);
+        let rebalances = admin.rebalances(&group.group_id).await?;
+        item["rebalances"] = json!(rebalances);
+        let recent = rebalances
+            .iter()
+            .flatten()
+            .take(REBALANCES_SHOWN)
+            .map(format_rebalance)
+            .collect();
         sections.extend([
             format_fields(SUMMARY, &item),
             format_section(OFFSETS, &item["offsets"]),
             format_section(MEMBERS, &item["members"]),
+            format_section(REBALANCES, &recent),
         ]);
         items.push(item);
     }
     output.print("groups", &items, &sections)?;
-    lag::warn_if_negative(&lags, output.terminal)?;
+    lag::explain_figures(&lags, output.terminal)?;
     lag::missing_lag_message(&lags, &BTreeSet::new()).map_or(Ok(()), |message| Err(Failure::Message(message)))
+}
+
+/// Returns a row for each partition of the group's topics that has records, but no committed offset.
+async fn list_uncommitted(
+    admin: &Admin,
+    positions: &[GroupPosition],
+) -> Result<Vec<(TopicPartition, Value)>, ClientError> {
+    let mut topics = Vec::from_iter(positions.iter().map(|position| position.partition.topic.to_string()));
+    topics.dedup();
+    let topics = admin.client.metadata(Some(&topics)).await?.topics;
+    let count = |name: &str| {
+        topics
+            .iter()
+            .find(|topic| topic.name.as_deref() == Some(name))
+            .map_or(0, |topic| topic.partitions.len())
+    };
+    let uncommitted = GroupPosition::find_uncommitted(positions, count);
+    let unread = admin.client.unread(&uncommitted).await?;
+    let to_row = |position: &GroupPosition| {
+        let mut row = lag::unknown_to_json(&position.group, &position.partition);
+        row["logEndOffset"] = json!(position.find_in(&unread).ok().map(|found| found.end_offset));
+        (position.partition.clone(), row)
+    };
+    Ok(uncommitted
+        .iter()
+        .filter(|position| position.may_have_records(&unread))
+        .map(to_row)
+        .collect())
+}
+
+fn format_rebalance(rebalance: &Rebalance) -> Value {
+    let mut row = json!(rebalance);
+    row["startedAt"] = format_time(rebalance.started_at).into();
+    row["durationMs"] = rebalance
+        .duration_ms
+        .map_or("in progress".to_owned(), |ms| format!("{:.1}s", ms as f64 / 1000.0))
+        .into();
+    row
 }
 
 fn to_json(group: &ListedGroup, members: &[Member], mut offsets: BTreeMap<TopicPartition, Value>) -> Value {
@@ -200,6 +249,14 @@ const OFFSETS: Columns<'_> = &[
     ("CLIENT", "clientIds"),
 ];
 const MEMBERS: Columns<'_> = &[("MEMBER", "memberId"), ("CLIENT", "clientId"), ("HOST", "host")];
+const REBALANCES: Columns<'_> = &[
+    ("REBALANCE", "startedAt"),
+    ("DURATION", "durationMs"),
+    ("CLIENT", "clientId"),
+    ("MEMBER", "memberId"),
+    ("CAUSE", "cause"),
+];
+const REBALANCES_SHOWN: usize = 10;
 pub(super) const EXAMPLES: &str = "Examples:
   klamm group describe billing
   klamm group seek billing --rewind 1h

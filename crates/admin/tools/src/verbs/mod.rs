@@ -11,12 +11,15 @@ mod output;
 mod profile;
 mod profile_creation;
 pub(crate) mod prompt;
+mod quota;
 pub(crate) mod retention;
 mod schema;
 mod seek;
 mod session;
 pub(crate) mod time;
+mod top;
 mod topic;
+mod topic_usage;
 mod user;
 
 use clap::{Args, Parser, Subcommand};
@@ -55,6 +58,9 @@ enum Verb {
     /// List, grant, revoke and explain permissions
     #[command(after_help = acl::EXAMPLES)]
     Acl(WithConnection<Actions<acl::Action>>),
+    /// List, set and remove the quotas of users, client IDs and addresses
+    #[command(after_help = quota::EXAMPLES)]
+    Quota(WithConnection<Actions<quota::Action>>),
     /// Register, check and delete schemas
     #[command(after_help = schema::EXAMPLES)]
     Schema(WithConnection<Actions<schema::Action>>),
@@ -66,6 +72,9 @@ enum Verb {
     Status(WithConnection<status::StatusArgs>),
     /// Show consumer lag in records and in seconds
     Lag(WithConnection<lag::LagArgs>),
+    /// Show the busiest clients, users or topics of the cluster
+    #[command(after_help = top::EXAMPLES)]
+    Top(WithConnection<top::TopArgs>),
     /// Spread replicas and leaders evenly over the brokers and their disks
     #[command(after_help = balance::NOTES, mut_subcommands(|action| action.after_help(balance::NOTES)))]
     Balance(WithConnection<balance::BalanceArgs>),
@@ -145,6 +154,8 @@ pub(crate) async fn run(word: &str, args: &[String], terminal: &mut Terminal<'_>
             let session = acl::open_session(&command.args.action, &command.connection, terminal)?;
             command.run_in(&session, acl::run, terminal).await
         }
+        Ok(Verb::Quota(command)) => command.run(quota::run, terminal).await,
+        Ok(Verb::Top(command)) => command.run(top::run, terminal).await,
         Ok(Verb::Schema(command)) => command.run(schema::run, terminal).await,
         Ok(Verb::Profile(command)) => Box::pin(profile::run(&command, terminal)).await,
         Ok(Verb::Status(command)) => Box::pin(status::run(&command.args, &command.connection, terminal)).await,

@@ -10,8 +10,8 @@ use serde_json::json;
 use super::output::{Columns, Output, format_table};
 use super::{Session, group, time, topic};
 use crate::failure::{Failure, Outcome, bail, failure};
-use crate::lag;
 use crate::offset_reset::{self, ResetPlan, look_up_offsets};
+use crate::records::scan::read_next_timestamp;
 use crate::terminal::printable;
 
 #[derive(clap::Args)]
@@ -176,16 +176,14 @@ async fn build_plan(
 /// Counts back from the timestamp of each partition's next record, or from `now` if the group has read all records.
 async fn rewind(admin: &Admin, current: ResetPlan, duration_ms: i64, now: i64) -> Result<ResetPlan, Failure> {
     let mut timestamps = BTreeMap::new();
-    for ((partition, _), unread) in admin.client.unread(&current.clone().into_iter().collect()).await? {
-        let unread =
-            unread.map_err(|code| failure!("Cannot read the next record of {partition}: {}", lag::explain(code)))?;
-        if unread.is_age_unknown || unread.first_timestamp.is_some_and(|timestamp| timestamp < 0) {
-            bail!("The timestamp of the next record of {partition} is unknown. Use --to or --shift.");
+    for (partition, offset) in &current {
+        let timestamp = Box::pin(read_next_timestamp(&admin.client, partition, *offset))
+            .await?
+            .unwrap_or(now);
+        if timestamp < 0 {
+            bail!("The next record of {partition} has no timestamp. Use --to or --shift.");
         }
-        timestamps.insert(
-            partition,
-            unread.first_timestamp.unwrap_or(now).saturating_sub(duration_ms).max(0),
-        );
+        timestamps.insert(partition.clone(), timestamp.saturating_sub(duration_ms).max(0));
     }
     search(admin, &timestamps, current).await
 }

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use super::output::{Columns, Output, format_fields, format_section, format_settings};
 use super::session::{access_remedy, explain_change};
+use super::topic_usage;
 use super::{Actions, Session, reject_internal, retention, units};
 use crate::admin::PARTITIONS_PER_PAGE;
 use crate::balance::{self, LimitArgs, SessionOptions, WaitArgs};
@@ -22,7 +23,7 @@ use crate::{suggestion, topics};
 
 #[derive(clap::Subcommand)]
 pub(super) enum Action {
-    /// List the topics
+    /// List the topics with their sizes and their last use
     #[command(alias = "ls")]
     List {
         /// Include Kafka's internal topics
@@ -112,7 +113,7 @@ pub(super) async fn run(args: &Actions<Action>, session: &Session, terminal: &mu
                 .iter()
                 .filter(|topic| *internal || !topic.is_internal)
                 .map(summarize);
-            output.print_table("topics", LIST, &Vec::from_iter(items))
+            Box::pin(topic_usage::print_list(admin, Vec::from_iter(items), output)).await
         }
         Action::Describe { names } => describe(admin, names, output).await,
         Action::Create(args) => {
@@ -138,6 +139,9 @@ pub(super) async fn run(args: &Actions<Action>, session: &Session, terminal: &mu
             }
             let mut results = Vec::new();
             if !names.is_empty() {
+                if !*yes {
+                    Box::pin(topic_usage::print_clients(admin, &names, output.terminal)).await?;
+                }
                 session
                     .confirm(
                         &format!("Delete {} with all records?", names.join(", ")),
@@ -296,7 +300,7 @@ async fn alter(session: &Session, args: &AlterArgs, output: &mut Output<'_, '_>)
     changes.extend(args.unset.iter().map(|key| (key.clone(), None)));
     Box::pin(confirm_losses(session, args, &found, &changes, output.terminal)).await?;
     // A higher minimum would block writes until the new replicas have caught up.
-    let needs_replicas = |(key, _): &mut (String, _)| key == MIN_ISR && args.replicas > Some(lowest_factor(&found));
+    let needs_replicas = |(key, _): &mut (String, _)| key == MIN_ISR && args.replicas > Some(smallest_isr(&found));
     let late_changes = Vec::from_iter(changes.extract_if(.., needs_replicas));
     // The configs come first, because adding partitions cannot be undone.
     if !changes.is_empty() {
@@ -341,10 +345,10 @@ async fn alter(session: &Session, args: &AlterArgs, output: &mut Output<'_, '_>)
     output.print_results("Altered", "topic", vec![(name.clone(), Ok(()))])
 }
 
-fn lowest_factor(found: &[MetadataResponseTopic]) -> i16 {
+fn smallest_isr(found: &[MetadataResponseTopic]) -> i16 {
     let partitions = found.iter().flat_map(|topic| &topic.partitions);
     partitions
-        .map(|partition| partition.replica_nodes.len() as i16)
+        .map(|partition| partition.isr_nodes.len() as i16)
         .min()
         .unwrap_or(0)
 }
@@ -427,11 +431,6 @@ fn parse_config(text: &str) -> Result<(String, String), String> {
 }
 
 const MIN_ISR: &str = "min.insync.replicas";
-const LIST: Columns<'_> = &[
-    ("TOPIC", "name"),
-    ("PARTITIONS", "partitionCount"),
-    ("REPLICAS", "replicationFactor"),
-];
 const SUMMARY: Columns<'_> = &[
     ("Topic", "name"),
     ("ID", "topicId"),

@@ -24,6 +24,8 @@ keys! {
     KLAMM_CLIENT_TELEMETRY_ENABLE: bool = low("klamm.client.telemetry.enable", "false").internal();
     /// Maximum number of client telemetry series that this broker keeps; further series are dropped.
     KLAMM_CLIENT_TELEMETRY_MAX_SERIES: i32 = low("klamm.client.telemetry.max.series", "50000").at_least(0).internal();
+    /// Time after which a request is logged as slow, without the time for which it only waits for records or other members.
+    KLAMM_SLOW_REQUEST_MS: i32 = low("klamm.slow.request.ms", "1000").at_least(1).internal();
     /// Class that determines the quota of a client.
     CLIENT_QUOTA_CALLBACK_CLASS: Option<String> = low("client.quota.callback.class", "").class();
     /// Number of samples kept for client quotas.

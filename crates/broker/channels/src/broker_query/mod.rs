@@ -7,9 +7,9 @@
 //! Readers ignore unknown fields, so a later release can add one. It needs `#[serde(default)]`, because a missing field is an error.
 
 mod activity;
-mod clients;
 mod reports;
 mod telemetry;
+mod usage;
 
 use klamm_client::{BrokerSender, ClientError, ReachabilityProbe};
 use klamm_mirror::{BrokerReport, SourceLocation};
@@ -22,9 +22,9 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Serialize};
 
 pub use activity::{Activity, Rates, RecentChange, Tiering};
-pub use clients::{ClientList, ClientSummary};
 pub use reports::{HealthReport, LoadReport, StorageReport, StrayData};
 pub use telemetry::{ClientReport, GroupTelemetry, ReportedValue, TelemetryQuery};
+pub use usage::{ClusterUsage, Grouping, Usage, UsageKey, UsageQuery, UsageReport};
 
 /// A request for one report or probe. Like DescribeLogDirs itself, every query needs Describe on the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,8 +38,8 @@ pub enum BrokerQuery {
     Load { includes_traffic: bool },
     /// Needs ClusterAction, and a broker with a console.
     Activity,
-    /// Needs ClusterAction, and a broker with a console.
-    Clients,
+    /// The report names only the topics that the principal may describe.
+    Usage(UsageQuery),
     /// Needs ClusterAction, and a broker that collects telemetry.
     Telemetry(TelemetryQuery),
     /// The report names only the topics and groups that the principal may describe.
@@ -62,7 +62,7 @@ pub struct BrokerQueryResponse {
     pub storage: Option<StorageReport>,
     pub load: Option<LoadReport>,
     pub activity: Option<Activity>,
-    pub clients: Option<ClientList>,
+    pub usage: Option<UsageReport>,
     pub telemetry: Option<GroupTelemetry>,
     pub mirrors: Option<BrokerReport>,
     /// Whether the probe has reached the broker or the voter.

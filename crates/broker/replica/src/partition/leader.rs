@@ -246,6 +246,13 @@ impl Leader {
         counted.map(|progress| progress.end).fold(Some(own_end), Option::min)
     }
 
+    /// Returns the followers that keep the high watermark from passing `offset`.
+    pub(super) fn awaited_followers(&self, offset: Offset) -> Vec<NodeId> {
+        let lacking = self.progress.iter().filter(|progress| progress.end <= Some(offset));
+        let counted = lacking.filter(|progress| progress.is_joining || self.isr.maximal_contains(progress.replica));
+        counted.map(|progress| progress.replica).collect()
+    }
+
     /// Selects the preferred read replica among `candidates` for a consumer at `offset`. As in Kafka, it is the most
     /// caught-up ISR member that has the offset.
     pub fn replica_to_read(&self, offset: Offset, candidates: &[NodeId]) -> Option<NodeId> {

@@ -5,6 +5,7 @@
 //! submodules implement the leader and follower operations.
 
 mod append;
+mod arrivals;
 mod disk_work;
 mod error;
 mod fetch_clock;
@@ -51,6 +52,8 @@ use crate::directories::disk::disk_guard::{DiskGuard, Writer};
 use crate::partition::waiting::{Event, Events, LazyWaitQueue, ParkGuard, WaitQueue, Wake};
 
 pub use append::{Append, AppendResult, Commit, LeaderStatus, Submission};
+use arrivals::ArrivalHistory;
+pub use arrivals::WaitTime;
 use disk_work::PartitionDiskWork;
 pub use error::PartitionError;
 pub use fetch_clock::{FetchClock, IdleFetch};
@@ -135,6 +138,10 @@ impl Partition {
         let state = ReplicaState {
             disk,
             rewrites: 0,
+            arrivals: ArrivalHistory::new(
+                log.log_end_offset(),
+                log.segments().active_modified().unwrap_or_default(),
+            ),
             checkpointed_start: log.log_start_offset(),
             log: Some(Arc::new(LogSnapshot::of(&log))),
             slot: LogSlot::new(log),
@@ -172,6 +179,20 @@ impl Partition {
 
     pub fn directory_id(&self) -> Uuid {
         self.disk().directory_id()
+    }
+
+    pub fn log_dir(&self) -> std::path::PathBuf {
+        self.disk().path().to_owned()
+    }
+
+    /// Returns the followers for which a write with `acks=all` that ends at `offset` still waits.
+    pub fn awaited_followers(&self, offset: Offset) -> Vec<NodeId> {
+        let state = self.state.lock();
+        state
+            .role
+            .leader()
+            .map(|leader| leader.awaited_followers(offset))
+            .unwrap_or_default()
     }
 
     /// Returns whether the partition's disk has stopped responding. Takes no lock.

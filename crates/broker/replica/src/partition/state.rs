@@ -13,7 +13,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use super::log_slot::LogSlot;
 use super::work_queues::{Count, Tracking, Work};
 use super::write_queue::WriteQueue;
-use super::{Leader, PartitionConfig, PartitionError, ReadFrom, Role};
+use super::{ArrivalHistory, Leader, PartitionConfig, PartitionError, ReadFrom, Role};
 use crate::directories::disk::disk_guard::DiskGuard;
 
 #[derive(Debug)]
@@ -28,6 +28,7 @@ pub(super) struct ReplicaState {
     /// The log as of its last completed change, or `None` once the log has failed, was closed, or was deleted.
     pub(super) log: Option<Arc<LogSnapshot>>,
     pub(super) slot: LogSlot,
+    pub(super) arrivals: ArrivalHistory,
     pub(super) writes: WriteQueue,
     /// The validator for the current configuration, once a batch has needed it.
     pub(super) validator: Option<Arc<BatchValidator>>,

@@ -314,12 +314,18 @@ impl<'a> AppendTurn<'a> {
         let disk = partition.disk();
         let mut log = BorrowedLog::take(partition, state, Access::Extend).ok_or(PartitionError::Offline)?;
         let throttle_ms = disk.admit(bytes, writer).ok_or(PartitionError::DiskFull)?;
+        let first = log.log_end_offset();
         let result = if changes_files {
             disk.health().track_sync(|| append(&mut log))
         } else {
             disk.health().track(|| append(&mut log))
         };
-        let state = log.give_back();
+        let (end, now) = (log.log_end_offset(), log.segments().active_modified());
+        let mut state = log.give_back();
+        if let Some(now) = now.filter(|_| end > first) {
+            let is_late = matches!(&state.role, super::Role::Follower(follower) if !follower.is_in_isr());
+            state.arrivals.record(first, end, now, is_late);
+        }
         partition.disk_work.queue(partition, &state);
         Ok((state, result, throttle_ms.max(disk.backlog().throttle_ms())))
     }

@@ -118,6 +118,13 @@ impl ReplicaManager {
         names.into_iter().filter_map(find_hosted).collect()
     }
 
+    /// Returns the partitions of a topic that have records here.
+    pub fn partitions_of(&self, topic: &str) -> Vec<Arc<Partition>> {
+        let mut stored = self.context.work.partitions(Work::Stored);
+        stored.retain(|partition| *partition.name().topic == *topic);
+        stored
+    }
+
     /// Returns the traffic counters of each topic that has had traffic since its partitions were opened.
     pub fn traffic_by_topic(&self) -> BTreeMap<TopicName, Traffic> {
         let mut topics: BTreeMap<TopicName, Traffic> = BTreeMap::new();

@@ -73,7 +73,7 @@ async fn authenticate(
             time::sleep(listener.failure_delay).await;
         }
         if !out.is_empty() {
-            apis.count_errors(&mut out);
+            apis.count_errors(&mut out, None);
             stream.send(&out.parts()).await.map_err(HandshakeError::Io)?;
             out.clear();
         }

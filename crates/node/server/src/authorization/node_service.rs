@@ -73,14 +73,13 @@ impl ServicePermissions {
         resource: Resource<'_>,
         image: &MetadataImage,
     ) -> bool {
-        use NodeService::{Balancer, Formatting, LagMetrics, Mirror};
+        use NodeService::{Balancer, Formatting, Mirror};
         use Operation::{Alter, AlterConfigs, Create, Describe, DescribeConfigs, Read, Write};
         use Resource::{Cluster, Group, Topic};
         match (service, operation, resource) {
             (_, Describe | DescribeConfigs, Cluster | Topic(_) | Group(_)) => true,
             (_, Create | Read | Write, Topic(name)) if self.own_topic(service) == Some(name) => true,
             (Formatting, Alter, Cluster) => api == "DescribeCluster",
-            (LagMetrics, Read, Topic(_)) => api == "Fetch",
             (Mirror, _, Topic(name)) if name == AUDIT_TOPIC || INTERNAL_TOPICS.contains(&name) => false,
             (Mirror, Create | Read | Alter | AlterConfigs, Topic(_))
             | (Mirror, Read, Group(_))

@@ -39,9 +39,10 @@ use crate::internal_topics::INTERNAL_TOPICS;
 use crate::metrics;
 use crate::metrics::BrokerMetrics;
 use crate::quota::{ClientQuotaManager, ProducerLimit, StaticQuota};
-use crate::request::{ConnectedClients, FailureLog};
+use crate::request::{FailureLog, SlowRequestLog};
 use crate::session::Resources;
 use crate::telemetry::ClientTelemetry;
+use crate::usage::UsageMeter;
 
 pub use activity::TRAFFIC_PERIOD;
 pub(crate) use auto_topic_creation::AutoTopicCreation;
@@ -99,8 +100,8 @@ pub struct BrokerState {
     pub(crate) traffic: Option<Arc<TrafficMeter>>,
     /// `None` unless `klamm.client.telemetry.enable` is set.
     pub(crate) telemetry: Option<Arc<ClientTelemetry>>,
-    /// The connected clients for the console, or `None` on a broker without a console.
-    pub(crate) clients: Option<ConnectedClients>,
+    pub(crate) usage: Arc<UsageMeter>,
+    pub(crate) slow_requests: Arc<SlowRequestLog>,
 }
 
 /// The components needed to build a [`Broker`].
@@ -145,6 +146,7 @@ impl Broker {
         let protocols = config.get(keys::GROUP_COORDINATOR_REBALANCE_PROTOCOLS);
         let metrics = BrokerMetrics::new(&io, &config, &metadata, &configs);
         let telemetry = ClientTelemetry::start(&io, &config, metadata.clone());
+        let usage = UsageMeter::start(&io, metadata.clone());
         let static_quota = StaticQuota::start(&io, &config, &metadata, &security);
         let quotas = ClientQuotaManager::new(&io, &config, metadata.clone(), static_quota);
         let traffic = (!config.console_listeners().is_empty()).then(|| TrafficMeter::start(&io, replicas.clone()));
@@ -180,7 +182,8 @@ impl Broker {
             creates_topics: config.get(keys::AUTO_CREATE_TOPICS_ENABLE),
             partitions_per_response_max: config.get(keys::MAX_REQUEST_PARTITION_SIZE_LIMIT),
             quotas,
-            clients: traffic.is_some().then(ConnectedClients::default),
+            usage,
+            slow_requests: SlowRequestLog::new(&io, &config),
             traffic,
             io,
             cluster_id: parts.cluster_id,

@@ -39,6 +39,7 @@ use crate::request::{
     ResponseBuffer, log_when_complete, loggable_client_id, peek_api_key,
 };
 use crate::session::{Session, visits_many_entries, visits_many_entries_on_broker};
+use crate::usage::{ConnectionUsage, Counts};
 
 /// The role that serves a listener's requests.
 #[derive(Clone)]
@@ -182,16 +183,13 @@ impl Apis {
         let mut client = Client::new(Arc::from(&*listener), peer, self.authorization());
         if let Self::Broker(broker) = self {
             client.software = broker.telemetry.is_some().then(Arc::default);
-            client.entry = broker.clients.as_ref().map(|clients| clients.register(&client));
+            client.usage = Some(ConnectionUsage::new(&broker.usage, &client));
         }
         client
     }
 
     /// Returns the same client with its authenticated principal.
     pub(crate) fn authenticated(&self, mut client: Client, principal: Principal) -> Client {
-        if let Some(entry) = &client.entry {
-            entry.record_principal(&principal.to_string());
-        }
         client.access = Access::new(
             self.authorization(),
             &principal,
@@ -216,9 +214,17 @@ impl Apis {
     }
 
     /// Adds the errors in the responses in `out` to the metrics. Each error is counted only once.
-    pub(crate) fn count_errors(&self, out: &mut ResponseBuffer) {
+    pub(crate) fn count_errors(&self, out: &mut ResponseBuffer, usage: Option<&ConnectionUsage>) {
         out.errors.drain(|api, error, count| match self {
-            Self::Broker(broker) => broker.metrics.requests.count_error(api, error, count),
+            Self::Broker(broker) => {
+                broker.metrics.requests.count_error(api, error, count);
+                usage.iter().for_each(|usage| {
+                    usage.add(&Counts {
+                        errors: count,
+                        ..Counts::default()
+                    })
+                });
+            }
             Self::Controller(node) => node.requests.count_error(api, error, count),
         });
     }
@@ -349,8 +355,12 @@ impl Apis {
             Self::Broker(broker) => broker.metrics.requests.count(api),
             Self::Controller(node) => node.requests.count(api),
         }
-        if let Some(entry) = &client.entry {
-            entry.record_request(api, header.client_id, frame.len());
+        // The first requests precede the authentication, and only its handler knows whether a fetch comes from a follower.
+        if !matches!(
+            api,
+            ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate | ApiKey::Fetch
+        ) {
+            client.count_request(header.client_id);
         }
         let (head, body) = frame.split_at_mut(body_at);
         let head: &'a [u8] = head;

@@ -53,8 +53,8 @@ pub(crate) fn handle(session: &Session<'_>, request: ApiVersionsRequest) -> ApiV
 /// probe for the real ID.
 pub(crate) fn before_authentication(session: &Session<'_>, request: ApiVersionsRequest) -> ApiVersionsResponse {
     session.call.client.record_software_name(&request.client_software_name);
-    if let Some(entry) = &session.call.client.entry {
-        entry.record_software(&request.client_software_name, &request.client_software_version);
+    if let Some(usage) = &session.call.client.usage {
+        usage.set_software(&request.client_software_name, &request.client_software_version);
     }
     let controller = session.broker.forwarder.controller_versions();
     let features = Features {

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use klamm_channels::{BrokerQuery, BrokerQueryResponse, HealthReport, LoadReport, StorageReport, StrayData};
+use klamm_channels::{
+    BrokerQuery, BrokerQueryResponse, HealthReport, LoadReport, StorageReport, StrayData, UsageQuery,
+};
 use klamm_client::{ConnectionConfig, Endpoint, PeerCheck, ReachabilityProbe, VoterProbe};
 use klamm_config::keys;
 use klamm_io::BoxFuture;
@@ -15,7 +17,6 @@ use klamm_types::NodeId;
 use super::describe_log_dirs::absolute;
 use crate::authorization::{Operation, Resource};
 use crate::broker::Broker;
-use crate::request::ConnectedClients;
 use crate::session::Session;
 
 type PendingResponse = BoxFuture<'static, DescribeLogDirsResponse>;
@@ -39,9 +40,7 @@ pub(super) fn handle(session: &Session<'_>, replicas: Arc<ReplicaManager>, query
         BrokerQuery::Load { includes_traffic } => build_on_disk_thread(broker, move |broker, response| {
             response.load = Some(load_report(broker, &replicas, includes_traffic));
         }),
-        BrokerQuery::Activity | BrokerQuery::Clients | BrokerQuery::Telemetry(_)
-            if !allows(Operation::ClusterAction) =>
-        {
+        BrokerQuery::Activity | BrokerQuery::Telemetry(_) if !allows(Operation::ClusterAction) => {
             Box::pin(async { response.into_response() })
         }
         BrokerQuery::Activity => build_on_disk_thread(broker, move |broker, response| {
@@ -50,9 +49,7 @@ pub(super) fn handle(session: &Session<'_>, replicas: Arc<ReplicaManager>, query
                 .as_ref()
                 .map(|meter| meter.activity(&broker.audit, &replicas));
         }),
-        BrokerQuery::Clients => build_on_disk_thread(broker, |broker, response| {
-            response.clients = broker.clients.as_ref().map(ConnectedClients::list);
-        }),
+        BrokerQuery::Usage(query) => report_usage(session, &replicas, query),
         BrokerQuery::Telemetry(query) => build_on_disk_thread(broker, move |broker, response| {
             response.telemetry = broker.group_telemetry(&query);
         }),
@@ -98,6 +95,34 @@ fn build_on_disk_thread(
         response.into_response()
     };
     Box::pin(async move { io.disk_threads.run(build).await })
+}
+
+fn report_usage(session: &Session<'_>, replicas: &ReplicaManager, query: UsageQuery) -> PendingResponse {
+    let (broker, access) = (session.broker.clone(), session.call.access());
+    let partitions = match &query.topics[..] {
+        [name] if access.allows(Operation::Describe, Resource::Topic(name)) => replicas.partitions_of(name),
+        _ => Vec::new(),
+    };
+    let threads = broker.io.disk_threads.clone();
+    let build = move || {
+        let mut report = broker.usage.report(&query, |topic| {
+            access.allows(Operation::Describe, Resource::Topic(topic))
+        });
+        let now = broker.io.clock.wall();
+        let window_ms = (query.window.min(UsageQuery::WINDOW_MAX).as_millis() as i64)
+            .min(now.0 - report.since)
+            .max(1000);
+        for partition in partitions.into_iter().filter(|partition| partition.is_leader()) {
+            let rate = partition.count_arrivals(now.plus_ms(-window_ms)) as f64 * 1000.0 / window_ms as f64;
+            report.partitions.insert(partition.name().partition.0, rate);
+        }
+        let response = BrokerQueryResponse {
+            usage: Some(report),
+            ..Default::default()
+        };
+        response.into_response()
+    };
+    Box::pin(async move { threads.compute(build).await })
 }
 
 /// Does not use the disk threads, because a failover must work while a disk hangs.

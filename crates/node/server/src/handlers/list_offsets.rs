@@ -16,16 +16,17 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use klamm_client::WaitTime;
 use klamm_io::time;
 use klamm_log::ListedOffset;
 use klamm_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest};
 use klamm_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse,
 };
-use klamm_protocol::private_tags::LOG_SUMMARY_TAG;
+use klamm_protocol::private_tags::{LOG_SUMMARY_TAG, WAIT_TIMES_TAG};
 use klamm_protocol::{Encoder, UnknownTaggedFields};
 use klamm_replica::{Isolation, OffsetQuery, Partition, PartitionError, ReadFrom, TieredReplica};
-use klamm_types::{ErrorCode, LeaderEpoch, PartitionId, Timestamp};
+use klamm_types::{ErrorCode, LeaderEpoch, Offset, PartitionId, Timestamp};
 
 use crate::authorization::Operation;
 use crate::error_code::map_partition_error;
@@ -40,7 +41,7 @@ pub(crate) fn handle(
     let Session { broker, call } = *session;
     let request: ListOffsetsRequest = call.decode(body)?;
     let mut requested = request.topics.iter().flat_map(|topic| &topic.partitions);
-    if !requested.any(|partition| reads_records(partition.timestamp)) {
+    if !requested.any(|partition| reads_records(partition.timestamp) || requested_offsets(partition).is_some()) {
         out.reply(call.to, &list(session, &request).0)?;
         return Ok(HandlerOutcome::Done);
     }
@@ -123,6 +124,10 @@ fn list(session: &Session<'_>, request: &ListOffsetsRequest) -> (ListOffsetsResp
             let mut unknown_tagged_fields = UnknownTaggedFields::new();
             let found = found.map(|(replica, query, local)| {
                 unknown_tagged_fields = requested_summary(partition, &replica.0);
+                if let Some(offsets) = requested_offsets(partition) {
+                    let waits = encode_wait_times(offsets, &replica.0, session.broker.io.clock.wall());
+                    unknown_tagged_fields.push((WAIT_TIMES_TAG, waits.into()));
+                }
                 if reads_records(partition.timestamp) && replica.has_remote_records() {
                     searches.push(RemoteSearch {
                         slot: (topic_index, index),
@@ -154,6 +159,34 @@ fn list(session: &Session<'_>, request: &ListOffsetsRequest) -> (ListOffsetsResp
     }
     (response, searches)
 }
+
+/// Returns the offsets whose wait time a query for consumer lag requests.
+fn requested_offsets(requested: &ListOffsetsPartition) -> Option<&[[u8; 8]]> {
+    let (_, bytes) = requested
+        .unknown_tagged_fields
+        .iter()
+        .find(|(tag, _)| *tag == WAIT_TIMES_TAG)?;
+    Some(bytes.as_chunks().0)
+}
+
+fn encode_wait_times(offsets: &[[u8; 8]], replica: &Partition, now: Timestamp) -> Vec<u8> {
+    let waits = offsets
+        .iter()
+        .take(WAIT_TIMES_MAX)
+        .map(|offset| replica.wait_time(Offset(i64::from_be_bytes(*offset)), now));
+    waits
+        .flat_map(|wait| {
+            WaitTime {
+                ms: wait.ms,
+                is_lower_limit: wait.is_lower_limit,
+            }
+            .encode()
+        })
+        .collect()
+}
+
+/// The maximum number of offsets per partition that get a wait time. Each can cost a read.
+const WAIT_TIMES_MAX: usize = 20_000;
 
 fn requested_summary(requested: &ListOffsetsPartition, replica: &Partition) -> UnknownTaggedFields {
     if requested

@@ -414,7 +414,7 @@ fn partition_data(
             if let Some(region) = region {
                 let partition = locate(session, result.partition).ok();
                 if let Some(partition) = &partition {
-                    session.record_bytes_out(partition, u64::from(region.len), false);
+                    session.record_read(partition, region.len, false, false);
                 }
                 let len = region.len;
                 let slot = slots.len() as u32;

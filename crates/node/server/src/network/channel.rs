@@ -28,13 +28,27 @@ pub(super) struct Channel {
 }
 
 impl Channel {
-    pub(super) fn new(stream: Stream, apis: Apis, limits: ConnectionLimits, metrics: &ListenerMetrics) -> Self {
+    pub(super) fn new(
+        stream: Stream,
+        apis: Apis,
+        client: &Client,
+        limits: ConnectionLimits,
+        metrics: &ListenerMetrics,
+    ) -> Self {
+        let slow_requests = match &apis {
+            Apis::Broker(broker) => Some(broker.slow_requests.clone()),
+            Apis::Controller(_) => None,
+        };
         Self {
             stream,
             received: FrameBuffer::new(limits.frame_bytes_max),
             outgoing: ResponseBuffer::default(),
             memory: ConnectionMemory::new(limits.memory),
-            phases: PhaseTimer::new(metrics.request_phases.as_ref()),
+            phases: PhaseTimer::new(
+                apis.clock(),
+                metrics.request_phases.as_ref(),
+                client.usage.clone().zip(slow_requests),
+            ),
             apis,
             buffered: BufferedBytes::new(metrics.buffer_bytes.clone()),
         }
@@ -179,7 +193,7 @@ impl Channel {
         estimate: Option<MemoryReservation>,
         progress: &Progress,
     ) -> Result<(), CloseReason> {
-        self.apis.count_errors(&mut self.outgoing);
+        self.apis.count_errors(&mut self.outgoing, self.phases.usage());
         let (only, all);
         let parts = match self.outgoing.only_bytes() {
             Some(bytes) => {

@@ -72,7 +72,7 @@ impl Connection {
         Self {
             sasl,
             idle_max: limits.idle_max,
-            channel: Channel::new(stream, apis.clone(), limits, metrics),
+            channel: Channel::new(stream, apis.clone(), &client, limits, metrics),
             commits: CommitQueue::default(),
             mute_ms: 0,
             was_throttled: false,
@@ -231,7 +231,8 @@ impl Connection {
         if !self.channel.outgoing.is_empty() {
             let _ = time::timeout(CLOSE_FLUSH_TIMEOUT, self.channel.send(None, deadlines.progress)).await;
         }
-        self.apis.count_errors(&mut self.channel.outgoing);
+        self.apis
+            .count_errors(&mut self.channel.outgoing, self.client.usage.as_deref());
     }
 
     /// Handles all complete frames in the buffer.
@@ -355,7 +356,7 @@ impl Connection {
                 .charge_time(&self.client, &stopwatch, &mut self.channel.outgoing);
         }
         let mute_ms = self.channel.outgoing.take_mute_ms();
-        self.channel.phases.replied(mute_ms);
+        self.channel.phases.replied(mute_ms, self.channel.outgoing.delay.take());
         self.mute_ms = self.mute_ms.max(mute_ms);
         self.was_throttled = mute_ms > 0;
     }

@@ -16,6 +16,8 @@ use klamm_protocol::ApiKey;
 use parking_lot::Mutex;
 
 use crate::metrics::{self, Striped};
+use crate::request::{Delay, SlowRequest, SlowRequestLog};
+use crate::usage::{ConnectionUsage, Counts};
 
 /// The request latencies of all connections of a node.
 #[derive(Debug)]
@@ -41,11 +43,14 @@ struct Window {
     newer_at: Monotonic,
 }
 
-/// Times one connection's requests. Does nothing on a node that does not expose metrics.
+/// Times one connection's requests. Does nothing on a controller that does not expose metrics.
 pub(crate) struct PhaseTimer(Option<Box<Timer>>);
 
 struct Timer {
-    recorder: Arc<RequestPhases>,
+    clock: Arc<dyn Clock>,
+    recorder: Option<Arc<RequestPhases>>,
+    /// `None` on a controller.
+    client: Option<(Arc<ConnectionUsage>, Arc<SlowRequestLog>)>,
     /// When the next request became ready to be handled.
     arrived: Monotonic,
     /// The request being handled.
@@ -69,6 +74,19 @@ struct RequestTiming {
     started: Monotonic,
     handled: Monotonic,
     replied: Monotonic,
+    delay: Option<Box<Delay>>,
+}
+
+impl RequestTiming {
+    fn phases(&self, sending: Monotonic, sent: Monotonic) -> [Duration; 5] {
+        [
+            self.started.since(self.arrived),
+            self.handled.since(self.started),
+            self.replied.since(self.handled),
+            sending.since(self.replied),
+            sent.since(sending.max(self.replied)),
+        ]
+    }
 }
 
 impl RequestPhases {
@@ -122,19 +140,18 @@ impl RequestPhases {
         totals
     }
 
-    fn record(&self, requests: impl Iterator<Item = RequestTiming>, sending: Monotonic, sent: Monotonic) {
+    fn record(&self, requests: &[RequestTiming], sending: Monotonic, sent: Monotonic) {
         let mut stripe = self.stripes.local().lock();
         for timing in requests {
-            let micros = |from: Monotonic, to: Monotonic| to.0.saturating_sub(from.0) / 1000;
-            let times = [
-                micros(timing.arrived, timing.started),
-                micros(timing.started, timing.handled),
-                micros(timing.handled, timing.replied),
-                micros(timing.replied, sending),
-                micros(sending.max(timing.replied), sent),
-                micros(timing.arrived, sent),
-                u64::from(timing.throttle_ms) * 1000,
+            let sums = [
+                sent.since(timing.arrived),
+                Duration::from_millis(timing.throttle_ms.into()),
             ];
+            let times = timing
+                .phases(sending, sent)
+                .into_iter()
+                .chain(sums)
+                .map(|time| time.as_micros() as u64);
             for (phase, time) in stripe.entry(timing.kind).or_default().iter_mut().zip(times) {
                 phase.record(time, 1);
             }
@@ -167,10 +184,16 @@ impl Collect for RequestPhases {
 }
 
 impl PhaseTimer {
-    pub(crate) fn new(recorder: Option<&Arc<RequestPhases>>) -> Self {
-        Self(recorder.map(|recorder| {
+    pub(crate) fn new(
+        clock: &Arc<dyn Clock>,
+        recorder: Option<&Arc<RequestPhases>>,
+        client: Option<(Arc<ConnectionUsage>, Arc<SlowRequestLog>)>,
+    ) -> Self {
+        Self((recorder.is_some() || client.is_some()).then(|| {
             Box::new(Timer {
-                recorder: recorder.clone(),
+                clock: clock.clone(),
+                recorder: recorder.cloned(),
+                client,
                 arrived: Monotonic::default(),
                 current: None,
                 unsent: Vec::new(),
@@ -178,6 +201,10 @@ impl PhaseTimer {
                 sending: Monotonic::default(),
             })
         }))
+    }
+
+    pub(crate) fn usage(&self) -> Option<&ConnectionUsage> {
+        Some(&self.0.as_ref()?.client.as_ref()?.0)
     }
 
     /// Records that bytes were read.
@@ -199,6 +226,7 @@ impl PhaseTimer {
             started: now,
             handled: now,
             replied: now,
+            delay: None,
         });
     }
 
@@ -236,12 +264,19 @@ impl PhaseTimer {
     }
 
     /// Records that the response is buffered, and that the client is then throttled for `throttle_ms`.
-    pub(crate) fn replied(&mut self, throttle_ms: i32) {
+    pub(crate) fn replied(&mut self, throttle_ms: i32, delay: Option<Box<Delay>>) {
         let Some(timer) = &mut self.0 else { return };
         let Some(mut current) = timer.current.take() else {
             return;
         };
         current.throttle_ms = u32::try_from(throttle_ms).unwrap_or(0);
+        current.delay = delay;
+        if let Some((usage, _)) = timer.client.as_ref().filter(|_| throttle_ms > 0) {
+            usage.add(&Counts {
+                throttle_ms: current.throttle_ms.into(),
+                ..Counts::default()
+            });
+        }
         if current.has_waited {
             current.replied = timer.now();
         }
@@ -264,7 +299,12 @@ impl PhaseTimer {
     pub(crate) fn sent(&mut self) {
         if let Some(timer) = self.0.as_mut().filter(|timer| !timer.unsent.is_empty()) {
             let now = timer.now();
-            timer.recorder.record(timer.unsent.drain(..), timer.sending, now);
+            timer
+                .recorder
+                .iter()
+                .for_each(|recorder| recorder.record(&timer.unsent, timer.sending, now));
+            timer.log_slow_requests(now);
+            timer.unsent.clear();
         }
     }
 
@@ -278,8 +318,24 @@ impl PhaseTimer {
 
 impl Timer {
     fn now(&mut self) -> Monotonic {
-        self.latest = self.recorder.clock.monotonic();
+        self.latest = self.clock.monotonic();
         self.latest
+    }
+
+    fn log_slow_requests(&self, now: Monotonic) {
+        let Some((usage, log)) = &self.client else { return };
+        for timing in self
+            .unsent
+            .iter()
+            .filter(|timing| now.since(timing.arrived) >= log.threshold)
+        {
+            let request = SlowRequest {
+                api: timing.kind.0,
+                phases: timing.phases(self.sending, now),
+                delay: timing.delay.as_deref(),
+            };
+            log.report(&request, usage, now);
+        }
     }
 }
 
@@ -309,7 +365,7 @@ mod tests {
     fn each_phase_is_timed_and_old_requests_leave_the_window() {
         sim::run(1, |simulation| async move {
             let recorder = RequestPhases::start(&simulation.host("node").io());
-            let mut timer = PhaseTimer::new(Some(&recorder));
+            let mut timer = PhaseTimer::new(&recorder.clock, Some(&recorder), None);
             timer.arrived();
             advance(10).await;
             timer.begin(Some(ApiKey::Fetch));
@@ -317,13 +373,13 @@ mod tests {
             timer.handled(true);
             timer.deferred();
             advance(500).await;
-            timer.replied(0);
+            timer.replied(0, None);
             // This Produce request arrived together with the fetch, but the time that the fetch waited does not count
             // toward its latency.
             timer.begin(Some(ApiKey::Produce));
             advance(40).await;
             timer.handled(false);
-            timer.replied(1000);
+            timer.replied(1000, None);
             timer.sending();
             advance(80).await;
             timer.sent();

@@ -6,13 +6,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use klamm_authorizer::java_host_address;
+use klamm_replica::Partition;
 use parking_lot::Mutex;
 
-use super::connected_clients::ConnectionEntry;
 use super::expected_retries::ExpectedRetries;
 use super::peer_traits::PeerTraits;
 use crate::audit::Requester;
 use crate::authorization::{Access, Authorization, Principal};
+use crate::usage::{ConnectionUsage, Counts};
 
 /// A handle, which every waiting request clones. A change copies the state if it is shared.
 #[derive(Clone, Debug)]
@@ -28,8 +29,8 @@ pub(crate) struct ClientState {
     pub(crate) host: Arc<str>,
     pub(crate) principal: Arc<Principal>,
     pub(crate) access: Access,
-    /// The connection's entry in the list of clients, or `None` unless this is a broker with a console.
-    pub(crate) entry: Option<Arc<ConnectionEntry>>,
+    /// The connection's counts for the table of usage, or `None` on a controller.
+    pub(crate) usage: Option<Arc<ConnectionUsage>>,
     /// The software that the client named in ApiVersions. `None` unless client telemetry, which selects clients by their
     /// software, is enabled. The value is dropped when the connection closes.
     pub(crate) software: Option<Arc<OnceLock<ClientSoftware>>>,
@@ -68,6 +69,16 @@ impl Client {
         self.traits.record_software_name(name);
     }
 
+    pub(crate) fn count_request(&self, client_id: Option<&[u8]>) {
+        self.usage.iter().for_each(|usage| usage.count_request(self, client_id));
+    }
+
+    pub(crate) fn count_for_topic(&self, partition: &Partition, counts: &Counts) {
+        self.usage
+            .iter()
+            .for_each(|usage| usage.add_for_topic(partition.topic_id(), counts));
+    }
+
     pub(crate) fn runs_klamm(&self) -> bool {
         self.traits.is_klamm.load(Ordering::Relaxed)
     }
@@ -95,7 +106,7 @@ impl Client {
             software: None,
             traits: Arc::default(),
             expected_retries: Arc::default(),
-            entry: None,
+            usage: None,
         }))
     }
 

@@ -5,7 +5,7 @@
 
 mod call;
 mod client;
-mod connected_clients;
+mod delay;
 mod duplicates;
 mod error;
 mod expected_retries;
@@ -18,11 +18,12 @@ mod peer_traits;
 mod request_log;
 mod response_buffer;
 mod response_errors;
+mod slow_log;
 mod token_access;
 
 pub(crate) use call::{Call, IncomingRequest, Origin, OwnedCall};
-pub(crate) use client::{Client, ClientSoftware, ConnectionEnd, ConnectionId};
-pub(crate) use connected_clients::ConnectedClients;
+pub(crate) use client::{Client, ClientSoftware, ClientState, ConnectionEnd, ConnectionId};
+pub(crate) use delay::Delay;
 pub(crate) use duplicates::{keep_first_two, keep_last_records, keep_last_requests, merge_by_key};
 pub(crate) use error::{RequestError, loggable_client_id};
 pub(crate) use failure_log::{FailureLog, Repetition};
@@ -32,4 +33,5 @@ pub(crate) use handler_outcome::{DeferredResponses, HandlerOutcome, log_when_com
 pub(crate) use listing::{EntryBudget, INLINE_ENTRIES_MAX, Listing};
 pub(crate) use request_log::LoggedRequest;
 pub(crate) use response_buffer::{RecordsSlot, ReplyTo, ResponseBuffer};
+pub(crate) use slow_log::{SlowRequest, SlowRequestLog};
 pub(crate) use token_access::TokenAccess;

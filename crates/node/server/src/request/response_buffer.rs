@@ -54,6 +54,8 @@ pub(crate) struct ResponseBuffer {
     /// Time that other threads spent on the request, in nanoseconds, which take half the memory of a `Duration`.
     offloaded_ns: u64,
     pub(crate) errors: ResponseErrors,
+    /// The cause of the last request's wait, if it is known.
+    pub(crate) delay: Option<Box<super::Delay>>,
 }
 
 /// The records of one partition in a response.

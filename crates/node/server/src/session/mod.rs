@@ -22,7 +22,7 @@ use klamm_replica::ReplicaManager;
 use klamm_types::{ErrorCode, NodeId, PartitionId};
 
 use crate::authorization::{Access, Operation, Resource};
-use crate::broker::{Broker, CONSOLE_CLIENT, LAG_CLIENT};
+use crate::broker::{Broker, CONSOLE_CLIENT};
 use crate::request::{Call, ClusterAccess};
 
 pub(crate) use group::PendingGroupCall;
@@ -67,11 +67,10 @@ impl<'a> Session<'a> {
         self.access().allows(operation, resource)
     }
 
-    /// Returns whether the request comes from a broker that reads records for the lag metrics or the console. These reads
-    /// are exempt from consumer metrics and quotas.
+    /// Returns whether the request comes from a broker that reads records for the console. These reads are exempt from
+    /// consumer metrics and quotas.
     pub(crate) fn is_inspection(&self) -> bool {
-        let has_client_id = |id: &str| self.call.client_id == Some(id.as_bytes());
-        (has_client_id(LAG_CLIENT) || has_client_id(CONSOLE_CLIENT))
+        self.call.client_id == Some(CONSOLE_CLIENT.as_bytes())
             && self.allows(Operation::ClusterAction, Resource::Cluster)
     }
 

@@ -13,6 +13,7 @@ use klamm_types::{BrokerEpoch, ErrorCode, NodeId, Offset, PartitionId, Uuid};
 use super::Session;
 use super::resources::Resources;
 use crate::authorization::{Operation, Resource};
+use crate::usage::Counts;
 
 /// A topic on which the client is authorized for the requested operation. Existence is checked on partition lookup.
 #[derive(Clone, Copy)]
@@ -107,15 +108,22 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Counts bytes of a partition sent to a consumer or a follower.
-    pub(crate) fn record_bytes_out(&self, partition: &Partition, bytes: u64, is_follower: bool) {
-        if is_follower {
+    /// Counts a partition in a response to a consumer or a follower.
+    pub(crate) fn record_read(&self, partition: &Partition, bytes: u32, has_failed: bool, is_follower: bool) {
+        if !is_follower {
+            partition.traffic().count_out(bytes.into());
+            let counts = Counts {
+                requests: 1,
+                bytes_out: bytes.into(),
+                errors: has_failed.into(),
+                ..Counts::default()
+            };
+            self.call.client.count_for_topic(partition, &counts);
+        } else if bytes > 0 {
             self.resources()
                 .replicas
                 .isr()
-                .record_replicated_bytes(partition, bytes)
-        } else {
-            partition.traffic().count_out(bytes)
+                .record_replicated_bytes(partition, bytes.into());
         }
     }
 

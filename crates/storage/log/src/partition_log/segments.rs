@@ -6,7 +6,7 @@
 use std::ops::Range;
 use std::sync::{Arc, LazyLock};
 
-use klamm_types::Offset;
+use klamm_types::{Offset, Timestamp};
 
 use crate::active_segment::ActiveSegment;
 use crate::error::Result;
@@ -105,6 +105,17 @@ impl LogSegments {
     /// the search.
     pub fn swaps(&self) -> u64 {
         self.segment_swaps
+    }
+
+    /// Returns the time of the last write to the active segment. A snapshot does not follow it.
+    pub fn active_modified(&self) -> Option<Timestamp> {
+        self.iter().next_back().map(Segment::modified)
+    }
+
+    /// Returns the time of the last write to the sealed segment that has `offset`, or that follows it.
+    pub fn sealed_modified(&self, offset: Offset) -> Option<Timestamp> {
+        let segment = self.sealed().get(self.index_of(offset).unwrap_or(0))?;
+        Some(segment.modified())
     }
 
     pub(super) fn layout_version(&self) -> LayoutVersion {

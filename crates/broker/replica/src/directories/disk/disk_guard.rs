@@ -69,6 +69,10 @@ impl DiskGuard {
         self.directory_id
     }
 
+    pub(crate) fn path(&self) -> &std::path::Path {
+        self.log_dir.path()
+    }
+
     pub(crate) fn health(&self) -> &DiskHealth {
         &self.health
     }

@@ -16,7 +16,7 @@ pub(crate) type Member = modern::Member<MemberMetadata, CurrentAssignment>;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct MemberMetadata {
     pub(super) rack_id: Option<Arc<str>>,
-    pub(super) client_id: Arc<str>,
+    pub(crate) client_id: Arc<str>,
     pub(super) client_host: Arc<str>,
     /// The subscribed topic names, sorted and without duplicates.
     pub(super) subscribed_topic_names: Arc<[Arc<str>]>,

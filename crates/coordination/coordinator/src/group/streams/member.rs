@@ -20,7 +20,7 @@ pub(crate) type Member = modern::Member<MemberMetadata, CurrentAssignment>;
 pub(crate) struct MemberMetadata {
     pub(super) instance_id: Option<Arc<str>>,
     pub(super) rack_id: Option<Arc<str>>,
-    pub(super) client_id: Arc<str>,
+    pub(crate) client_id: Arc<str>,
     pub(super) client_host: Arc<str>,
     pub(super) rebalance_timeout_ms: i32,
     pub(super) topology_epoch: i32,

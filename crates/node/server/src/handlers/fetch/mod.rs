@@ -16,10 +16,15 @@ mod read;
 mod request;
 mod response;
 
+use std::sync::Arc;
+
+use klamm_io::Monotonic;
 use klamm_protocol::Decoder;
 use klamm_protocol::messages::fetch_request::FetchRequestRef;
+use klamm_replica::Partition;
 
-use crate::request::{HandlerOutcome, RequestError, ResponseBuffer};
+use crate::broker::Broker;
+use crate::request::{Delay, HandlerOutcome, RequestError, ResponseBuffer};
 use crate::session::Session;
 use partition::PartitionFetch;
 use read::Fetch;
@@ -35,6 +40,8 @@ pub(crate) fn handle(
     let request = FetchRequestRef::decode(&mut Decoder::new(body), call.version)?;
     if follower(&request).is_some() {
         out.mark_follower_fetch();
+    } else {
+        call.client.count_request(call.client_id);
     }
     let mut fetch = match Fetch::prepare(session, &request) {
         Ok(fetch) => fetch,
@@ -54,18 +61,53 @@ pub(crate) fn handle(
     let broker = session.broker.clone();
     let call = call.to_owned();
     Ok(HandlerOutcome::defer_writing(async move {
+        let mut delay = None;
         if is_cold {
+            let started = broker.io.clock.monotonic();
             let read = move || {
                 fetch.read_all();
                 fetch
             };
             // Boxed to keep the future of a waiting fetch small.
             fetch = Box::pin(broker.io.disk_threads.read_cold(read)).await;
+            delay = fetch
+                .find_cold_partition(true)
+                .map(|partition| Delay::new(&partition, Vec::new()));
+            add_read_time(&mut delay, started, &broker);
         }
         if !fetch.is_enough() {
             fetch.wait(&broker).await;
         }
+        if let Some(partition) = fetch.find_cold_partition(false) {
+            delay
+                .get_or_insert_with(|| Delay::new(&partition, Vec::new()))
+                .partition = partition.clone();
+        }
+        let started = delay.as_ref().map(|_| broker.io.clock.monotonic());
         fetch.load_and_verify(&broker).await;
-        move |out: &mut ResponseBuffer| Ok(respond(&Session::new(&broker, call.as_call()), fetch, out)?)
+        started
+            .into_iter()
+            .for_each(|started| add_read_time(&mut delay, started, &broker));
+        move |out: &mut ResponseBuffer| {
+            out.delay = delay;
+            Ok(respond(&Session::new(&broker, call.as_call()), fetch, out)?)
+        }
     }))
+}
+
+fn add_read_time(delay: &mut Option<Box<Delay>>, started: Monotonic, broker: &Broker) {
+    delay
+        .iter_mut()
+        .for_each(|delay| delay.read_time += broker.io.clock.monotonic().since(started));
+}
+
+impl Fetch {
+    /// Returns a partition whose records are not in the page cache, or with `accepts_any` one that has records.
+    fn find_cold_partition(&self, accepts_any: bool) -> Option<Arc<Partition>> {
+        let mut with_records = self.partitions.iter().filter(|one| one.region().is_some());
+        with_records
+            .find(|one| accepts_any || !one.is_cached())?
+            .partition
+            .clone()
+    }
 }

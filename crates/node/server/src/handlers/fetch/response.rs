@@ -15,6 +15,7 @@ use crate::fetch_session::{FetchContext, TopicRef};
 use crate::handlers::current_leader::{CurrentLeader, report_leader};
 use crate::request::{RecordsSlot, ReplyTo, ResponseBuffer};
 use crate::session::Session;
+use crate::usage::Counts;
 
 /// The records of a response, which usually concern few partitions.
 type RecordsSlots = SmallVec<[RecordsSlot; 4]>;
@@ -53,6 +54,16 @@ pub(super) fn respond(session: &Session<'_>, mut fetch: Fetch, out: &mut Respons
         throttle_ms = broker.quotas.charge_fetch(*call, record_bytes(&fetched));
     }
     if throttle_ms > 0 {
+        let throttled = Counts {
+            throttle_ms: throttle_ms.unsigned_abs().into(),
+            ..Counts::default()
+        };
+        let mut partitions = Vec::from_iter(fetched.iter().filter_map(|one| one.partition.as_deref()));
+        partitions.sort_by_key(|partition| partition.topic_id());
+        partitions.dedup_by_key(|partition| partition.topic_id());
+        partitions
+            .into_iter()
+            .for_each(|partition| call.client.count_for_topic(partition, &throttled));
         fetched.clear();
         out.mute(throttle_ms);
     }
@@ -68,10 +79,13 @@ pub(super) fn respond(session: &Session<'_>, mut fetch: Fetch, out: &mut Respons
     let mut slots = RecordsSlots::new();
     for one in fetched {
         (broker.metrics.topics).count_fetch(one.partition.as_deref(), one.read.as_ref().err());
-        if let (Some(partition), Some(region)) = (&one.partition, one.region())
-            && !is_inspection
-        {
-            session.record_bytes_out(partition, u64::from(region.len), is_follower);
+        if let Some(partition) = one.partition.as_ref().filter(|_| !is_inspection) {
+            session.record_read(
+                partition,
+                one.region().map_or(0, |region| region.len),
+                one.read.is_err(),
+                is_follower,
+            );
         }
         let topic = one.request.topic.clone();
         let partition = one.request.partition;

@@ -1,5 +1,7 @@
 //! Stage 5 of Produce: validates and appends the batch of each partition.
 
+use std::sync::Arc;
+
 use klamm_log::AppendOrigin;
 use klamm_records::validate::Budget;
 use klamm_replica::{
@@ -10,6 +12,8 @@ use klamm_types::ErrorCode;
 use super::state::{PartitionAppend, PendingCommit, PendingProduce};
 use crate::broker::Broker;
 use crate::error_code::map_partition_error;
+use crate::request::{Client, Delay};
+use crate::usage::Counts;
 
 /// An append that waits for the disk.
 pub(super) struct QueuedAppend {
@@ -19,13 +23,13 @@ pub(super) struct QueuedAppend {
 }
 
 /// Returns the partition if its disk is so far behind that producers wait in line.
-fn backlogged(append: &PartitionAppend) -> Option<&Partition> {
-    append.partition.as_deref().filter(|partition| partition.has_backlog())
+fn backlogged(append: &PartitionAppend) -> Option<&Arc<Partition>> {
+    append.partition.as_ref().filter(|partition| partition.has_backlog())
 }
 
 /// Waits once in the line of each such disk. As for a queued write, the producer's timeout starts afterwards.
 pub(super) async fn wait_for_backlogs(request: &mut PendingProduce) {
-    let mut disks: Vec<(&Partition, usize)> = Vec::new();
+    let mut disks: Vec<(&Arc<Partition>, usize)> = Vec::new();
     for append in &request.appends {
         let Some(partition) = backlogged(append) else { continue };
         match disks
@@ -38,6 +42,7 @@ pub(super) async fn wait_for_backlogs(request: &mut PendingProduce) {
     }
     for (partition, bytes) in disks {
         partition.wait_for_backlog(bytes).await;
+        request.delay = Some(Delay::new(partition, Vec::new()));
         request.arrived = request.broker.io.clock.monotonic();
     }
 }
@@ -81,7 +86,7 @@ pub(super) fn append_all(request: &mut PendingProduce) -> Vec<QueuedAppend> {
             };
             let mut write = partition.append(batch, options);
             match write.try_result() {
-                Some(result) => record_result(append, &request.broker, request.acks, &result),
+                Some(result) => record_result(append, &request.broker, &request.client, request.acks, &result),
                 None => queued.push(QueuedAppend { index, write }),
             }
         }
@@ -98,7 +103,16 @@ pub(super) fn append_all(request: &mut PendingProduce) -> Vec<QueuedAppend> {
 pub(super) async fn finish_queued(request: &mut PendingProduce, queued: Vec<QueuedAppend>) {
     for QueuedAppend { index, write } in queued {
         let result = write.result().await;
-        record_result(&mut request.appends[index], &request.broker, request.acks, &result);
+        let append = &mut request.appends[index];
+        record_result(append, &request.broker, &request.client, request.acks, &result);
+        if request.delay.is_none()
+            && request.broker.io.clock.monotonic().since(request.arrived) >= request.broker.slow_requests.threshold / 2
+        {
+            request.delay = append
+                .partition
+                .as_ref()
+                .map(|partition| Delay::new(partition, Vec::new()));
+        }
     }
     // As in Kafka, the producer's timeout limits the wait for the followers, and not for the leader's disk.
     request.arrived = request.broker.io.clock.monotonic();
@@ -108,6 +122,7 @@ pub(super) async fn finish_queued(request: &mut PendingProduce, queued: Vec<Queu
 fn record_result(
     append: &mut PartitionAppend,
     broker: &Broker,
+    client: &Client,
     acks: i16,
     result: &Result<AppendResult, PartitionError>,
 ) {
@@ -115,6 +130,18 @@ fn record_result(
     if let Some(partition) = &append.partition {
         let error = ErrorCode(append.reply.error_code);
         broker.metrics.topics.count_produce(partition, error);
+        let appended = result
+            .as_ref()
+            .ok()
+            .map(|appended| appended.info)
+            .filter(|info| !info.is_duplicate);
+        let counts = Counts {
+            requests: 1,
+            records_in: appended.map_or(0, |info| (info.last_offset - info.first_offset + 1).unsigned_abs()),
+            bytes_in: appended.map_or(0, |_| append.records.len() as u64),
+            ..Counts::default()
+        };
+        client.count_for_topic(partition, &counts);
     }
 }
 

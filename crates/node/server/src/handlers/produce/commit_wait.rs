@@ -4,19 +4,22 @@
 use std::time::Duration;
 
 use klamm_io::time;
-use klamm_replica::{Commit, Events, Wake};
+use klamm_replica::{Commit, Events, LeaderStatus, Wake};
 use klamm_types::ErrorCode;
 
 use super::state::{PartitionAppend, PendingCommit};
 use crate::broker::Broker;
+use crate::request::Delay;
 
 /// Waits until the append to each partition of a request has been committed or has failed. Appends that are still pending
-/// at the timeout get an error.
-pub(super) async fn wait_for_commits(appends: &mut [PartitionAppend], broker: &Broker, time_left: Duration) {
+/// at the timeout get an error. Returns the cause of a long wait.
+pub(super) async fn wait_for_commits(
+    appends: &mut [PartitionAppend],
+    broker: &Broker,
+    time_left: Duration,
+) -> Option<Box<Delay>> {
     let mut pending = appends.iter().filter_map(|append| append.pending_commit.as_ref());
-    let Some(waits_for_replicas) = pending.next().map(|first| first.is_acks_all) else {
-        return;
-    };
+    let waits_for_replicas = pending.next()?.is_acks_all;
     let events = if waits_for_replicas {
         Events::OF_COMMIT
     } else {
@@ -29,30 +32,49 @@ pub(super) async fn wait_for_commits(appends: &mut [PartitionAppend], broker: &B
         }
     }
     let mut remaining = count_pending(appends, broker);
+    let mut delay = None;
     if !waits_for_replicas {
         // With acks=1, Kafka never times out. No event announces that the leadership was confirmed.
         while remaining > 0 {
-            let _ = time::timeout(LEADERSHIP_POLL_INTERVAL, wake.woken()).await;
+            if time::timeout(LEADERSHIP_POLL_INTERVAL, wake.woken()).await.is_err() {
+                delay = find_delay(appends, broker);
+            }
             remaining = count_pending(appends, broker);
         }
-        return;
+        return delay;
     }
-    let all = async {
-        while remaining > 0 {
-            wake.woken().await;
-            for slot in wake.take_ready() {
-                let append = &mut appends[slot];
-                remaining -= usize::from(append.pending_commit.is_some() && is_complete(append, broker));
+    // After the commit, the follower that has delayed it can no longer be found.
+    let first_part = time_left.min(broker.slow_requests.threshold / 2);
+    for part in [first_part, time_left.saturating_sub(first_part)] {
+        let all = async {
+            while remaining > 0 {
+                wake.woken().await;
+                for slot in wake.take_ready() {
+                    let append = &mut appends[slot];
+                    remaining -= usize::from(append.pending_commit.is_some() && is_complete(append, broker));
+                }
             }
+        };
+        if time::timeout(part, all).await.is_ok() {
+            return delay;
         }
-    };
-    if time::timeout(time_left, all).await.is_err() {
-        for append in appends {
-            if !is_complete(append, broker) {
-                fail(append, ErrorCode::REQUEST_TIMED_OUT);
-            }
+        delay = find_delay(appends, broker).or(delay);
+    }
+    for append in appends {
+        if !is_complete(append, broker) {
+            fail(append, ErrorCode::REQUEST_TIMED_OUT);
         }
     }
+    delay
+}
+
+fn find_delay(appends: &[PartitionAppend], broker: &Broker) -> Option<Box<Delay>> {
+    let (pending, partition) = appends
+        .iter()
+        .find_map(|append| append.pending_commit.as_ref().zip(append.partition.as_ref()))?;
+    let needs_followers = pending.is_acks_all || broker.leader_status() != LeaderStatus::Confirmed;
+    let followers = needs_followers.then(|| partition.awaited_followers(pending.last_offset));
+    Some(Delay::new(partition, followers.unwrap_or_default()))
 }
 
 fn count_pending(appends: &mut [PartitionAppend], broker: &Broker) -> usize {

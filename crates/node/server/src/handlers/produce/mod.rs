@@ -112,7 +112,8 @@ impl PendingProduce {
     /// Waits until [`Self::is_committed`] holds, or until the producer's timeout.
     pub(crate) async fn commit(mut self: Box<Self>) -> Box<Self> {
         let time_left = self.arrived.plus(self.timeout).since(self.broker.io.clock.monotonic());
-        wait_for_commits(&mut self.appends, &self.broker, time_left).await;
+        let delay = wait_for_commits(&mut self.appends, &self.broker, time_left).await;
+        self.delay = delay.or(self.delay.take());
         self
     }
 

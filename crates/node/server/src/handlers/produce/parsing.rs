@@ -69,6 +69,7 @@ pub(super) fn parse_request(session: &Session<'_>, body: &[u8]) -> Result<Pendin
         appends,
         waiting: None,
         logged: None,
+        delay: None,
     })
 }
 

@@ -12,10 +12,13 @@ use crate::fetch_session::TopicRef;
 use crate::handlers::current_leader::{CurrentLeader, report_leader};
 use crate::request::{RequestError, ResponseBuffer};
 use crate::session::Session;
+use crate::usage::Counts;
 
 pub(super) fn write_response(request: &mut PendingProduce, out: &mut ResponseBuffer) -> Result<(), RequestError> {
     let mut failures = 0;
     let throttle_time_ms = request.throttle_ms();
+    count_failures(request, throttle_time_ms);
+    out.delay = request.delay.take();
     let mut appends = std::mem::take(&mut request.appends).into_iter();
     let mut response = ProduceResponse {
         throttle_time_ms,
@@ -54,6 +57,29 @@ pub(super) fn write_response(request: &mut PendingProduce, out: &mut ResponseBuf
         }
         0 => Ok(()),
         _ => Ok(out.reply(request.to, &response)?),
+    }
+}
+
+/// Adds the errors and the throttle time to the usage of the request's topics.
+fn count_failures(request: &PendingProduce, throttle_ms: i32) {
+    let mut previous = None;
+    for append in request
+        .appends
+        .iter()
+        .filter(|append| append.reply.error_code != 0 || throttle_ms > 0)
+    {
+        let Some(partition) = &append.partition else { continue };
+        let is_first_of_topic = previous.replace(partition.topic_id()) != Some(partition.topic_id());
+        let counts = Counts {
+            errors: (append.reply.error_code != 0).into(),
+            throttle_ms: if is_first_of_topic {
+                throttle_ms.unsigned_abs().into()
+            } else {
+                0
+            },
+            ..Counts::default()
+        };
+        request.client.count_for_topic(partition, &counts);
     }
 }
 

@@ -18,7 +18,7 @@ use smallvec::SmallVec;
 
 use crate::broker::Broker;
 use crate::error_code::Failure;
-use crate::request::{Call, Client, LoggedRequest, ReplyTo};
+use crate::request::{Call, Client, Delay, LoggedRequest, ReplyTo};
 
 /// A Produce request that has no response yet.
 pub(crate) struct PendingProduce {
@@ -43,6 +43,7 @@ pub(crate) struct PendingProduce {
     /// Counts the request in Kafka's purgatory metric while it waits for its commit.
     pub(super) waiting: Option<GaugeGuard>,
     pub(crate) logged: Option<Box<LoggedRequest>>,
+    pub(super) delay: Option<Box<Delay>>,
 }
 
 /// A topic as the request names it.

@@ -1,0 +1,226 @@
+//! Tests the views of who does what: `klamm top`, the Clients pages, the counters, rebalances, slow requests and quotas.
+
+use klamm_builders::requests::{consumer_heartbeat, join_consumer_group};
+use klamm_testkit::{ConnectionOptions, ProcessCluster, Signal, combined_output, failure_output, success_output};
+use serde_json::Value;
+
+use super::console_node::{ConsoleNode, eventually};
+use crate::process::{klamm, reserve_port_pair};
+
+fn run_with(console: &ConsoleNode, line: &str, input: &str) -> std::process::Output {
+    klamm_testkit::run_with_input(&mut console.cluster.nodes[0].tool(line), input)
+}
+
+fn read_json(console: &ConsoleNode, line: &str) -> Value {
+    serde_json::from_slice(&run_with(console, &format!("{line} --json"), "").stdout).unwrap()
+}
+
+fn column(rows: &Value, field: &str) -> Vec<String> {
+    let to_text = |row: &Value| row[field].as_str().map_or(row[field].to_string(), str::to_owned);
+    rows.as_array().unwrap().iter().map(to_text).collect()
+}
+
+/// Starts three nodes, of which only the first has a console.
+fn start_cluster(extra: &str) -> ConsoleNode {
+    let dir = tempfile::tempdir().unwrap();
+    let port = reserve_port_pair();
+    let cluster = ProcessCluster::start(dir.path(), 3, klamm, |id| {
+        let console = if id == 1 {
+            format!("klamm.console.listeners=:{port}")
+        } else {
+            String::new()
+        };
+        format!("listener.security.protocol.map=CLIENTS:PLAINTEXT,CONTROLLER:PLAINTEXT\n{console}\n{extra}")
+    });
+    ConsoleNode { cluster, port, dir }
+}
+
+#[test]
+fn short_lived_writers_and_readers_lead_every_view() {
+    let console = ConsoleNode::start("");
+    console.run("topic create orders idle -p 4");
+    let line = |key: &str| format!("{key}:{}\n", "v".repeat(1000));
+    let input = line("hot").repeat(400) + &line("cold").repeat(100);
+    for _ in 0..2 {
+        success_output(&run_with(
+            &console,
+            "produce orders --key-separator : --partitioner murmur2 --key-format text --value-format text -X client.id=job",
+            &input,
+        ));
+    }
+    console.run("consume orders -e --key hot --partition 0-3 -X client.id=reader");
+    success_output(&run_with(
+        &console,
+        "produce orders --value-format text -X client.id=job",
+        &line("last").repeat(200),
+    ));
+
+    let top = read_json(&console, "top --window 60s");
+    assert_eq!(column(&top["rows"], "clientId")[..2], ["job", "reader"]);
+    let [written, read] = [(0, "bytesInPerSecond"), (1, "bytesOutPerSecond")]
+        .map(|(row, field)| top["rows"][row][field].as_f64().unwrap());
+    assert!((1.15..1.25).contains(&(written / read)), "{top}");
+    assert_eq!(
+        column(&read_json(&console, "top --by topic")["rows"], "topic"),
+        ["orders"]
+    );
+    let rows = console.get("/topics/orders/clients?by=client&sort=out").rows();
+    assert_eq!(
+        [&rows[0][0], &rows[1][0]],
+        ["readerUser:ANONYMOUS", "jobUser:ANONYMOUS"]
+    );
+    assert!(
+        console
+            .metrics()
+            .contains("klamm_user_produced_records_total{user=\"User:ANONYMOUS\",topic=\"orders\"} 1200\n")
+    );
+
+    let asked = failure_output(&run_with(&console, "topic delete orders idle", ""));
+    for expected in [
+        "by \"job\" of User:ANONYMOUS at 127.0.0.1",
+        "orders was read",
+        "No use of idle is known since",
+    ] {
+        assert!(asked.contains(expected), "{asked}");
+    }
+    let topics = &read_json(&console, "topic list")["topics"];
+    assert!(
+        topics[0]["lastWriteAt"].is_null() && topics[0]["sizeBytes"] == 0,
+        "{topics}"
+    );
+    assert!(
+        topics[1]["lastReadAt"].is_i64() && topics[1]["sizeBytes"].as_u64() > Some(1_200_000),
+        "{topics}"
+    );
+
+    let one = read_json(&console, "top --topic orders --window 60s");
+    assert_eq!(one["keys"][0]["key"], "hot", "{one}");
+    assert_eq!(
+        one["partitions"][0]["partition"],
+        klamm_client::partition_for_key(b"hot", 4)
+    );
+}
+
+#[test]
+fn a_quota_is_set_listed_shown_as_throttling_and_removed() {
+    let console = ConsoleNode::start("");
+    console.run("quota set --client-id job --produce 20KiB/s --request-time 500%");
+    console.run("quota set --default-address --connections 1000");
+    let listed = eventually("both quotas are listed", || {
+        Some(console.run("quota list")).filter(|text| text.lines().count() == 3)
+    });
+    assert!(
+        listed.contains("20.0 KiB/s") && listed.contains("500%") && listed.contains("(default)"),
+        "{listed}"
+    );
+    success_output(&run_with(&console, "produce t -X client.id=job", &"v".repeat(230_000)));
+    for by in ["client", "topic"] {
+        let top = read_json(&console, &format!("top --by {by}"));
+        assert!(top["rows"][0]["throttledPercent"].as_f64() > Some(0.0), "{top}");
+    }
+    console.run("quota remove --client-id job produce");
+    eventually("one limit remains", || {
+        (column(&read_json(&console, "quota list")["quotas"], "limits")[0] == r#"{"request_percentage":500.0}"#)
+            .then_some(())
+    });
+    for (line, expected) in [
+        ("quota remove --user nobody", "no such quota"),
+        ("quota set --user a --connections 5", "per address"),
+        ("quota set --user a --produce 10Gb", "bytes such as"),
+    ] {
+        assert!(
+            failure_output(&run_with(&console, line, "")).contains(expected),
+            "{line}"
+        );
+    }
+}
+
+#[test]
+fn a_group_shows_the_causes_of_its_rebalances() {
+    let console = ConsoleNode::start("");
+    success_output(&run_with(&console, "produce t", "v"));
+    console.run("consume t -e --group classic -X client.id=once -X group.protocol=classic");
+    let rebalances = &read_json(&console, "group describe classic")["groups"][0]["rebalances"];
+    let causes = column(rebalances, "cause");
+    assert!(causes[0].starts_with("left") && causes[1] == "joined", "{rebalances}");
+    assert_eq!(column(rebalances, "clientId"), ["once"; 2]);
+    assert!(rebalances[1]["durationMs"].is_i64());
+
+    let mut connection = ConnectionOptions::new("app")
+        .connect(console.cluster.nodes[0].port)
+        .unwrap();
+    let describe = || read_json(&console, "group describe modern")["groups"][0]["rebalances"].clone();
+    for member in ["a", "b"] {
+        assert_eq!(
+            connection
+                .call(1, &join_consumer_group("modern", member, "t"))
+                .unwrap()
+                .error_code,
+            0
+        );
+    }
+    assert!(describe()[0]["durationMs"].is_null());
+    for member in ["a", "b"] {
+        assert_eq!(
+            connection
+                .call(1, &consumer_heartbeat("modern", member, -1))
+                .unwrap()
+                .error_code,
+            0
+        );
+    }
+    let rebalances = describe();
+    assert_eq!(column(&rebalances, "cause"), ["left", "left", "joined", "joined"]);
+    assert_eq!(column(&rebalances, "memberId"), ["b", "a", "b", "a"]);
+    assert!(
+        !column(&rebalances, "durationMs").contains(&"null".to_owned()),
+        "{rebalances}"
+    );
+    assert_eq!(console.get("/group?id=modern").rows()[0][2..], ["appb", "left"]);
+}
+
+#[test]
+fn a_slow_request_names_its_follower_and_a_waiting_fetch_is_not_slow() {
+    let mut console = start_cluster("klamm.slow.request.ms=300");
+    console.run("topics --create --topic t --replica-assignment 1:2");
+    success_output(&run_with(&console, "produce t", "v"));
+    let follower = console.cluster.nodes[1].process.as_ref().unwrap();
+    follower.signal(Signal::STOP);
+    let mut produce =
+        console.cluster.nodes[0].tool("produce t --value-format text -X client.id=waiting -X request.timeout.ms=30000");
+    let output = std::thread::scope(|scope| {
+        let producing = scope.spawn(|| klamm_testkit::run_with_input(&mut produce, "v"));
+        std::thread::sleep(std::time::Duration::from_millis(1500));
+        follower.signal(Signal::CONT);
+        producing.join().unwrap()
+    });
+    success_output(&output);
+    let log = console.cluster.nodes[0].stop();
+    let slow = Vec::from_iter(log.lines().filter(|line| line.contains("slow request: Produce")));
+    assert!(slow.len() == 1 && slow[0].contains("follower 2 of t-0"), "{log}");
+    assert!(!log.contains("slow request: Fetch"), "{log}");
+}
+
+#[test]
+fn every_view_names_a_broker_that_it_lacks() {
+    let mut console = start_cluster("");
+    console.run("topics --create --topic t --replica-assignment 2");
+    success_output(&run_with(&console, "produce t -X client.id=job", &"v".repeat(100_000)));
+    assert!(console.get("/clients").rows()[0][0].starts_with("job"));
+    console.cluster.nodes[2].kill();
+    let overview = eventually("node 3 is fenced", || {
+        Some(console.get("/").text()).filter(|text| text.contains("fenced"))
+    });
+    assert!(
+        overview.contains("not healthy") && !overview.contains("notice good"),
+        "{overview}"
+    );
+    let note = "Not counted: broker 3, because it is fenced.";
+    console.get("/clients").check(200, &[note]);
+    for (line, is_success) in [("top", false), ("topic list", true)] {
+        assert!(
+            combined_output(&run_with(&console, line, ""), is_success).contains(note),
+            "{line}"
+        );
+    }
+}

@@ -1,0 +1,152 @@
+//! The counters per user and topic. Beyond the limit of series, a user's further topics share the label `(other)`, and then
+//! further users do, so that sums stay exact.
+
+use std::collections::BTreeMap;
+
+use klamm_io::metrics::{Metric, Sample};
+use klamm_metadata::TopicsImage;
+use klamm_types::Uuid;
+
+use super::Counts;
+
+#[derive(Clone, Default)]
+pub(super) struct UserCounters {
+    users: BTreeMap<String, UserSeries>,
+    topic_count: usize,
+}
+
+#[derive(Clone, Default)]
+struct UserSeries {
+    total: Counts,
+    /// The counts and the last active period of each topic. `None` stands for the topics beyond the limit.
+    topics: BTreeMap<Option<Uuid>, (Counts, u64)>,
+    last_period: u64,
+}
+
+impl UserCounters {
+    /// Adds to a topic's counters, or without a topic to the user's own.
+    pub(super) fn add(&mut self, user: &str, topic: Option<Uuid>, counts: &Counts, period: u64) {
+        let user = if self.users.len() < USERS_MAX || self.users.contains_key(user) {
+            user
+        } else {
+            OTHER
+        };
+        let series = self.users.entry(user.to_owned()).or_default();
+        series.last_period = period;
+        if topic.is_none() {
+            return series.total.add(counts);
+        }
+        let topic = topic.filter(|_| self.topic_count < TOPIC_SERIES_MAX || series.topics.contains_key(&topic));
+        self.topic_count += usize::from(topic.is_some() && !series.topics.contains_key(&topic));
+        let (sum, last_period) = series.topics.entry(topic).or_default();
+        sum.add(counts);
+        *last_period = period;
+    }
+
+    /// Removes the series of deleted topics. While a limit is reached, it also removes the idle series.
+    pub(super) fn expire(&mut self, period: u64, exists: impl Fn(Uuid) -> bool) {
+        let is_full = self.users.len() >= USERS_MAX || self.topic_count >= TOPIC_SERIES_MAX;
+        let is_kept = |last_period: u64| !is_full || period - last_period < IDLE_PERIODS_MAX;
+        self.users.retain(|_, series| {
+            series
+                .topics
+                .retain(|topic, (_, last)| topic.is_none_or(&exists) && is_kept(*last));
+            is_kept(series.last_period)
+        });
+        self.topic_count = self
+            .users
+            .values()
+            .flat_map(|series| series.topics.keys().flatten())
+            .count();
+    }
+
+    pub(super) fn collect(&self, topics: &TopicsImage, samples: &mut Vec<Sample>) {
+        for (user, series) in &self.users {
+            let labels = vec![("user", user.clone())];
+            samples.extend([
+                Sample::counter(&REQUESTS, labels.clone(), series.total.requests),
+                Sample::counter(&ERRORS, labels.clone(), series.total.errors),
+                Sample::float_counter(&THROTTLED, labels, series.total.throttle_ms as f64 / 1000.0),
+            ]);
+            for (topic, (counts, _)) in &series.topics {
+                let name = topic.map_or(Some(OTHER), |id| topics.get(id).map(|topic| topic.name.as_str()));
+                let Some(name) = name else { continue };
+                let labels = vec![("user", user.clone()), ("topic", name.to_owned())];
+                let values = [
+                    (&RECORDS_IN, counts.records_in),
+                    (&BYTES_IN, counts.bytes_in),
+                    (&BYTES_OUT, counts.bytes_out),
+                ];
+                samples.extend(values.map(|(metric, value)| Sample::counter(metric, labels.clone(), value)));
+            }
+        }
+    }
+}
+
+const fn metric(name: &'static str, help: &'static str) -> Metric {
+    Metric {
+        name,
+        mbean: None,
+        help,
+    }
+}
+
+static REQUESTS: Metric = metric(
+    "klamm_user_requests_total",
+    "Number of requests of a user, without those of followers",
+);
+static ERRORS: Metric = metric("klamm_user_errors_total", "Number of errors in the responses to a user");
+static THROTTLED: Metric = metric(
+    "klamm_user_throttled_seconds_total",
+    "Seconds for which the connections of a user were throttled",
+);
+static RECORDS_IN: Metric = metric(
+    "klamm_user_produced_records_total",
+    "Number of records that a user has produced to a topic",
+);
+static BYTES_IN: Metric = metric(
+    "klamm_user_produced_bytes_total",
+    "Bytes of records that a user has produced to a topic",
+);
+static BYTES_OUT: Metric = metric(
+    "klamm_user_consumed_bytes_total",
+    "Bytes of records that a user has fetched from a topic",
+);
+pub(super) static ROWS: Metric = metric(
+    "klamm_usage_rows",
+    "Number of clients, and of their topics, in the table of usage",
+);
+pub(super) static ROWS_MAX: Metric = metric(
+    "klamm_usage_rows_max",
+    "Maximum number of rows in the table of usage; at the limit, the lighter half is summed up",
+);
+
+/// Neither a principal nor a topic can have this name.
+const OTHER: &str = "(other)";
+const USERS_MAX: usize = 500;
+const TOPIC_SERIES_MAX: usize = 3000;
+/// One hour.
+const IDLE_PERIODS_MAX: u64 = 360;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_series_are_limited_and_their_sum_is_exact() {
+        let mut counters = UserCounters::default();
+        let counts = Counts {
+            bytes_in: 1,
+            ..Counts::default()
+        };
+        for number in 0..10_000_u128 {
+            let topic = Uuid(number.to_be_bytes());
+            counters.add(&format!("User:{}", number % 1000), Some(topic), &counts, 0);
+        }
+        let sums = Vec::from_iter(counters.users.values().flat_map(|series| series.topics.values()));
+        assert_eq!(sums.len(), TOPIC_SERIES_MAX + USERS_MAX + 1);
+        assert_eq!(sums.iter().map(|(sum, _)| sum.bytes_in).sum::<u64>(), 10_000);
+        counters.expire(IDLE_PERIODS_MAX, |_| true);
+        assert!(counters.users.is_empty());
+    }
+}
