@@ -20,6 +20,7 @@ mod fuzz;
 mod kubernetes_check;
 mod lint;
 mod lock;
+mod metrics;
 mod optimized;
 mod package_tests;
 mod portability;
@@ -73,6 +74,8 @@ enum Task {
     KubernetesCheck(kubernetes_check::Options),
     /// Lint the shell, Go, Python, JavaScript and Java files
     Lint,
+    /// Generate the table in docs/reference/metrics.md from the definitions of the metrics
+    Metrics,
     /// Before a release: the tests, fresh seeds, all short compatibility cases and the packages; `--only` selects long checks
     ReleaseCheck(release::Options),
     /// Simulate a node under faults: `--seeds N`, or `--seed S` for one
@@ -81,7 +84,7 @@ enum Task {
     SystemTest(system_test::Options),
     /// Static checks and all Rust tests, with fixed seeds
     Test(test::Options),
-    /// Check project rules: crate levels, purity, sizes, the spread of `impl` blocks, banned words and test files
+    /// Check project rules: crate levels, purity, sizes, the spread of `impl` blocks, banned words, test files and the table of metrics
     Tidy,
 }
 
@@ -99,6 +102,7 @@ fn main() -> ExitCode {
         Task::Fuzz(options) => fuzz::run(&options),
         Task::KubernetesCheck(options) => kubernetes_check::run(&options),
         Task::Lint => lint::run(),
+        Task::Metrics => metrics::run(),
         Task::ReleaseCheck(options) => release::run(&options),
         // The simulator's exit code identifies the kind of failure.
         Task::Sim(options) => return sim::run(&options),

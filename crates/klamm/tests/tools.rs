@@ -170,7 +170,7 @@ const EXPECTED_METRICS: &[&str] = &[
     "\nkafka_log_log_numlogsegments{topic=\"t\",partition=\"0\"} 1\n",
     "\nkafka_controller_kafkacontroller_activecontrollercount 1\n",
     "\nkafka_controller_kafkacontroller_globalpartitioncount 1\n",
-    "\nkafka_network_requestmetrics_requests_total{request=\"CreateTopics\"} 1\n",
+    "\nkafka_network_requestmetrics_requests_total{request=\"CreateTopics\",version=\"7\"} 1\n",
     "\nkafka_server_kafkaserver_brokerstate 3\n",
     "\nklamm_queue_messages_max{queue=\"controller\"} 1024\n",
     "\nklamm_queue_messages_max{queue=\"quorum\"} 64\n",

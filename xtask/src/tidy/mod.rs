@@ -10,7 +10,7 @@ mod words;
 
 use anyhow::{Result, bail};
 
-use sources::Source;
+pub(crate) use sources::Source;
 
 /// Runs every check and prints each finding with its location and remedy.
 pub(crate) fn run() -> Result<()> {
@@ -25,6 +25,7 @@ pub(crate) fn run() -> Result<()> {
     findings.extend(vocabulary::check()?);
     findings.extend(words::check(&sources));
     findings.extend(test_files::check(&sources)?);
+    findings.extend(crate::metrics::check(&sources)?);
     for finding in &findings {
         eprintln!("tidy: {finding}");
     }

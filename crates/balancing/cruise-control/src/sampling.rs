@@ -91,7 +91,7 @@ impl Readings {
     }
 
     /// Returns the records for the time since `previous`. A counter that fell has a rate of 0: a topic's counter falls when
-    /// one of its partitions leaves the broker.
+    /// the topic is deleted and created again.
     pub(crate) fn records_since(&self, previous: &Self, elapsed: Duration) -> Vec<MetricRecord> {
         let broker_kinds =
             (0..=LAST_KIND).filter(|kind| *kind != PARTITION_SIZE && TRAFFIC.iter().all(|(.., topic)| topic != kind));

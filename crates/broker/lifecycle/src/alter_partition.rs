@@ -129,7 +129,11 @@ fn handle_response(
             replicas.isr().handle_isr_response(change, *result);
             false
         }
-        _ => true,
+        Some(_) => {
+            replicas.isr().count_failure();
+            true
+        }
+        None => true,
     });
 }
 

@@ -117,6 +117,9 @@ fn a_replica_that_crashes_while_joining_the_isr_does_not_block_writes() {
         leader
             .isr()
             .handle_isr_response(&proposals[0], Err(ErrorCode::INELIGIBLE_REPLICA));
+        let mut samples = cluster.brokers[&1].host.io().metrics.list().into_iter();
+        let failures = samples.find(|sample| sample.metric.name.ends_with("_failedisrupdates_total"));
+        assert!(matches!(failures.unwrap().reading, Reading::Counter(1)));
         cluster.apply(&[MetadataRecord::BrokerRegistrationChange(fenced)]).await;
         let elapsed = cluster.append_and_commit(1, &["b"]).await;
         assert!(elapsed < Duration::from_secs(1), "the commit took {elapsed:?}");

@@ -26,7 +26,7 @@ use crate::timers::{ExpiredTimer, TimerKey, Timers};
 use crate::workload::Workload;
 use crate::{
     Completion, GroupCall, GroupCoordinatorConfig, GroupEvent, GroupGauges, GroupRecord, GroupRequest, GroupResponse,
-    GroupSend, MetadataChange, RequestContext,
+    GroupSend, MetadataChange, RebalanceCounts, RequestContext,
 };
 
 /// The group coordinator for one partition of `__consumer_offsets`.
@@ -42,7 +42,8 @@ pub struct GroupCoordinator {
     modern: ModernGroups,
     timers: Timers,
     soft: SoftState,
-    rebalances: RebalanceHistory,
+    history: RebalanceHistory,
+    rebalances: RebalanceCounts,
     is_active: bool,
     /// Groups that were rebuilt after a rollback, and whose session timers the next tick must start.
     groups_to_activate: BTreeSet<Arc<str>>,
@@ -71,7 +72,8 @@ impl GroupCoordinator {
             modern: ModernGroups::default(),
             timers: Timers::default(),
             soft: SoftState::default(),
-            rebalances: RebalanceHistory::default(),
+            history: RebalanceHistory::default(),
+            rebalances: RebalanceCounts::default(),
             is_active: false,
             groups_to_activate: BTreeSet::new(),
             abandoned_responses: Vec::new(),
@@ -83,6 +85,12 @@ impl GroupCoordinator {
     pub fn with_broker_members(mut self, members: BrokerMembers) -> Self {
         self.modern.members = MemberCount::new(members);
         self
+    }
+
+    /// Makes the coordinator add its rebalances to `rebalances`.
+    #[must_use]
+    pub fn with_rebalance_counts(self, rebalances: RebalanceCounts) -> Self {
+        Self { rebalances, ..self }
     }
 
     /// Applies a record of a transactional batch.
@@ -118,6 +126,18 @@ impl GroupCoordinator {
         GroupGauges::count(&self.store, &self.soft.classic, &self.soft.streams, &self.timers)
     }
 
+    /// Returns the ID and the number of members of each group.
+    pub fn member_counts(&self) -> impl Iterator<Item = (&str, usize)> {
+        self.store.groups().map(|(id, group)| {
+            // The members of a classic group are stored only at the end of a rebalance.
+            let live = self.soft.classic.get(id).filter(|_| matches!(group, Group::Classic(_)));
+            (
+                &**id,
+                live.map_or_else(|| group.member_count(), |live| live.members().len()),
+            )
+        })
+    }
+
     /// Splits the coordinator into a decision context and the soft state, so that both can be borrowed together.
     fn decision<'a>(
         &'a mut self,
@@ -132,6 +152,7 @@ impl GroupCoordinator {
             store: &self.store,
             modern: &mut self.modern,
             timers: &mut self.timers,
+            rebalances: &self.rebalances,
             effects,
         };
         (decision, &mut self.soft)
@@ -195,7 +216,7 @@ impl GroupCoordinator {
             GroupCall::OffsetFetch { group, require_stable } => fetch_offsets(&group, require_stable, store),
             GroupCall::OffsetDelete(request) => delete_offsets(&request, &soft.classic, decision),
             GroupCall::DescribeGroups(ids) => soft.classic.describe(context, &ids, store),
-            GroupCall::Rebalances(id) => GroupResponse::Rebalances(Ok(self.rebalances.of_group(&id))),
+            GroupCall::Rebalances(id) => GroupResponse::Rebalances(Ok(self.history.of_group(&id))),
             GroupCall::ListGroups(request) => list_groups(&request, store, &soft.classic),
             GroupCall::DeleteGroups(ids) => delete_groups(context, &ids, &soft.classic, &mut soft.share, decision),
             GroupCall::MetadataChanged(change) => self.change_metadata(now, *change),
@@ -408,9 +429,9 @@ impl Machine for GroupCoordinator {
                 _ => None,
             },
         };
-        self.rebalances.settle(&self.store);
+        self.history.settle(&self.store);
         let response = self.decide_call(now, &request.context, request.call, &mut effects);
-        self.rebalances.observe(now, &sender, &effects, &self.store);
+        self.history.observe(now, &sender, &effects, &self.store);
         self.modern.members.set(self.timers.session_count());
         self.store.reserve(effects.records.len());
         let responses = effects.sends.into_iter().map(GroupSend::Response);

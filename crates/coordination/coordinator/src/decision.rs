@@ -8,7 +8,7 @@ use klamm_types::Timestamp;
 use crate::group::modern::ModernGroups;
 use crate::store::GroupStore;
 use crate::timers::{TimerKey, Timers};
-use crate::{Completion, GroupCoordinatorConfig, GroupEvent, GroupRecord, ShareStateChange};
+use crate::{Completion, GroupCoordinatorConfig, GroupEvent, GroupRecord, RebalanceCounts, ShareStateChange};
 
 /// The inputs of a decision and the buffers for its effects. A decision only reads the store. The store changes later, when
 /// the decision's records are replayed.
@@ -21,6 +21,7 @@ pub(crate) struct DecisionContext<'a> {
     pub(crate) store: &'a GroupStore,
     pub(crate) modern: &'a mut ModernGroups,
     pub(crate) timers: &'a mut Timers,
+    pub(crate) rebalances: &'a RebalanceCounts,
     pub(crate) effects: &'a mut Effects,
 }
 
@@ -44,6 +45,7 @@ impl DecisionContext<'_> {
             store: self.store,
             modern: self.modern,
             timers: self.timers,
+            rebalances: self.rebalances,
             effects: self.effects,
         }
     }

@@ -1,6 +1,8 @@
-//! The coordinator's gauges, which the driver reports as metrics.
+//! The coordinator's gauges and rebalance counts, which the driver reports as metrics.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::group::classic::ClassicGroups;
 use crate::group::streams::StreamsGroups;
@@ -43,3 +45,28 @@ impl GroupGauges {
         }
     }
 }
+
+/// The rebalances in all coordinators of a broker. Clones share the counts, so they do not fall when a partition moves.
+///
+/// As in Kafka, a classic group's rebalance counts when its leader has sent the assignment. For the other types, each new
+/// group epoch counts, unless the removal of a member or an administrator causes it.
+#[derive(Clone, Debug, Default)]
+pub struct RebalanceCounts(Arc<[AtomicU64; GROUP_TYPES.len()]>);
+
+impl RebalanceCounts {
+    /// Returns the count for a group type, such as `classic`.
+    pub fn get(&self, group_type: &str) -> u64 {
+        self.counter(group_type).load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn count(&self, group_type: &str) {
+        self.counter(group_type).fetch_add(1, Ordering::Relaxed);
+    }
+
+    fn counter(&self, group_type: &str) -> &AtomicU64 {
+        let index = GROUP_TYPES.iter().position(|name| *name == group_type);
+        &self.0[index.expect("the group type is known")]
+    }
+}
+
+const GROUP_TYPES: [&str; 4] = ["classic", "consumer", "share", "streams"];

@@ -26,7 +26,7 @@ mod workload;
 pub use config::GroupCoordinatorConfig;
 pub use coordinator::GroupCoordinator;
 pub use event::{GroupEvent, GroupEventKind, Logger, Severity};
-pub use gauges::GroupGauges;
+pub use gauges::{GroupGauges, RebalanceCounts};
 pub use group::modern::BrokerMembers;
 pub use group::regex::{NameRegex, RegexError};
 pub use group::{

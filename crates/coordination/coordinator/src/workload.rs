@@ -97,13 +97,7 @@ impl Workload<'_> {
     }
 
     fn member_count(&self, group_id: &str) -> usize {
-        match self.store.get(group_id) {
-            Some(Group::Consumer(group)) => group.member_count(),
-            Some(Group::Classic(group)) => group.members.len(),
-            Some(Group::Share(group)) => group.member_count(),
-            Some(Group::Streams(group)) => group.member_count(),
-            None => 0,
-        }
+        self.store.get(group_id).map_or(0, Group::member_count)
     }
 }
 

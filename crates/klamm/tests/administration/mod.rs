@@ -10,6 +10,7 @@ mod json_output;
 mod leader_election;
 mod leaderless;
 mod log_dirs;
+mod metrics;
 mod network_faults;
 mod new_topics;
 mod producer_perf_test;

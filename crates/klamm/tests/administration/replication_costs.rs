@@ -50,7 +50,13 @@ fn counter(cluster: &SimulatedCluster, node: usize, name: &str, label_values: &[
     let samples = cluster.host(node).io().metrics.list();
     let values = samples.iter().map(|sample| match sample.reading {
         Reading::Counter(value)
-            if sample.metric.name == name && sample.labels.iter().map(|(_, value)| value).eq(label_values) =>
+            if sample.metric.name == name
+                && sample
+                    .labels
+                    .iter()
+                    .filter(|(name, _)| *name != "version")
+                    .map(|(_, value)| value)
+                    .eq(label_values) =>
         {
             value
         }

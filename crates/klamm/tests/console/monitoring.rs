@@ -1,4 +1,5 @@
-//! Tests health checks, the format of the metrics, process and latency metrics, and the dashboard and alert rules in `config/monitoring`.
+//! Tests health checks, the format of the metrics, process and latency metrics, the dashboard and alert rules in
+//! `config/monitoring`, and the metrics that the dashboards of other projects need.
 
 use std::collections::BTreeSet;
 use std::net::TcpStream;
@@ -145,7 +146,7 @@ fn a_node_reports_its_process_its_version_and_its_disk() {
 }
 
 #[test]
-fn the_dashboard_and_alerts_use_only_exported_metrics() {
+fn the_reference_lists_the_served_metrics_and_the_dashboard_and_alerts_use_only_those() {
     let certificate = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     let store = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(
@@ -166,6 +167,14 @@ fn the_dashboard_and_alerts_use_only_exported_metrics() {
         .lines()
         .filter_map(|line| line.split(['{', ' ']).next())
         .collect();
+    let reference = include_str!("../../../../docs/reference/metrics.md");
+    let is_listed = |name: &str| reference.contains(&format!("\n| `{name}` |"));
+    for name in served.iter().filter(|name| **name != "#") {
+        assert!(
+            is_listed(name) || name.strip_suffix("_count").is_some_and(is_listed),
+            "docs/reference/metrics.md lacks {name}: run `cargo xtask metrics`"
+        );
+    }
     let dashboard = include_str!("../../../../config/monitoring/dashboard.json");
     let alerts = include_str!("../../../../config/monitoring/alerts.yml");
     serde_json::from_str::<serde_json::Value>(dashboard).unwrap();
@@ -189,4 +198,54 @@ fn the_dashboard_and_alerts_use_only_exported_metrics() {
         alerts.matches(" action: ").count(),
         "each alert must have an action"
     );
+}
+
+/// Returns the selectors in `list` that match no series in `served`.
+fn unmatched_selectors<'a>(list: &'a str, served: &str) -> Vec<&'a str> {
+    let matches = |selector: &str, line: &str| {
+        let (name, matchers) = selector.split_once('{').unwrap_or((selector, ""));
+        let labels = line.replacen('{', ",", 1);
+        let has_label = |matcher: &str| match matcher.strip_suffix("!=\"\"") {
+            Some(label) => labels.contains(&format!(",{label}=\"")),
+            None => labels.contains(&format!(",{matcher}")),
+        };
+        line.split(['{', ' ']).next() == Some(name) && matchers.split_terminator([',', '}']).all(has_label)
+    };
+    let selectors = list.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+    selectors
+        .filter(|selector| !served.lines().any(|line| matches(selector, line)))
+        .collect()
+}
+
+#[test]
+fn the_metrics_of_common_dashboards_and_alerts_are_served() {
+    let reporter = reserve_port_pair();
+    let console = ConsoleNode::start(&format!(
+        "metric.reporters=io.strimzi.kafka.metrics.prometheus.ServerKafkaMetricsReporter\n\
+         prometheus.metrics.reporter.listener=http://127.0.0.1:{reporter}\nprometheus.metrics.reporter.allowlist=.*"
+    ));
+    console.run("topics --create --topic t");
+    console.run("verifiable-producer --topic t --max-messages 1");
+    console.run("console-consumer --topic t --group g --from-beginning --max-messages 1");
+    let reported = || http_request(reporter, "GET /metrics", "", "").text();
+    let missing = [
+        unmatched_selectors(include_str!("common-metrics.txt"), &console.metrics()),
+        unmatched_selectors(include_str!("strimzi-reporter-metrics.txt"), &reported()),
+    ];
+    assert!(missing.iter().all(Vec::is_empty), "not served: {missing:#?}");
+
+    // Strimzi's dashboard reads the rate of this counter as the idle nanoseconds per second of one thread.
+    let idle_seconds = || {
+        let name = "kafka_server_kafkarequesthandlerpool_requesthandleravgidlepercent_total ";
+        let nanoseconds = reported()
+            .lines()
+            .find_map(|line| line.strip_prefix(name)?.parse::<f64>().ok());
+        nanoseconds.unwrap() / 1e9
+    };
+    let started_ms = now();
+    let before = idle_seconds();
+    let increase = eventually("the threads have been idle", || {
+        Some(idle_seconds() - before).filter(|increase| *increase > 0.5)
+    });
+    assert!(increase * 1000.0 <= (now() - started_ms + 1) as f64, "{increase}");
 }

@@ -177,6 +177,15 @@ impl PartitionRegistration {
         !self.removing_replicas.is_empty() || !self.adding_replicas.is_empty()
     }
 
+    /// Returns the number of replicas without those that a reassignment adds. Kafka's metrics use this number (KIP-352).
+    pub fn replication_factor(&self) -> usize {
+        self.replicas.len().saturating_sub(self.adding_replicas.len())
+    }
+
+    pub fn is_under_replicated(&self) -> bool {
+        self.isr.len() < self.replication_factor()
+    }
+
     /// Returns the directory of the broker's replica, or `None` if the broker has no replica.
     pub fn directory(&self, broker: NodeId) -> Option<Uuid> {
         let index = self.replicas.iter().position(|replica| *replica == broker)?;

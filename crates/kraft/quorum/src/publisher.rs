@@ -4,6 +4,7 @@
 //! channel. A slow subscriber delays the next image, but neither the quorum nor the controller.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use klamm_io::sharding::Striped;
@@ -46,6 +47,7 @@ pub struct MetadataPublisher {
     subscribers: Vec<mpsc::Sender<MetadataUpdate>>,
     change_log: Option<ChangeLog>,
     cluster_id: Option<Arc<str>>,
+    failed_snapshots: Arc<AtomicU64>,
 }
 
 /// The newest image of this node's metadata. Clones share it.
@@ -54,6 +56,7 @@ pub struct MetadataCache {
     current: Arc<ArcSwap<CurrentImage>>,
     published: watch::Receiver<Offset>,
     cluster_id: Option<Arc<str>>,
+    failed_snapshots: Arc<AtomicU64>,
 }
 
 /// The newest image, with a shallow copy for each thread that has loaded it. The copies have separate reference counts, so
@@ -93,12 +96,18 @@ impl MetadataCache {
             current: Arc::new(ArcSwap::new(CurrentImage::new(Arc::new(published)))),
             published: watch::Sender::new(last_offset).subscribe(),
             cluster_id: None,
+            failed_snapshots: Arc::default(),
         }
     }
 
     /// Returns the ID of the cluster that the metadata describes, if the publisher knows it.
     pub fn cluster_id(&self) -> Option<&Arc<str>> {
         self.cluster_id.as_ref()
+    }
+
+    /// Returns the number of metadata snapshots that this node could not write.
+    pub fn failed_snapshots_count(&self) -> u64 {
+        self.failed_snapshots.load(Ordering::Relaxed)
     }
 
     /// Returns the latest image. Compare images by offset, because their address differs between threads.
@@ -148,6 +157,7 @@ impl MetadataPublisher {
             subscribers: Vec::new(),
             change_log: None,
             cluster_id: None,
+            failed_snapshots: Arc::default(),
         }
     }
 
@@ -169,6 +179,7 @@ impl MetadataPublisher {
             current: self.current.clone(),
             published: self.published.subscribe(),
             cluster_id: self.cluster_id.clone(),
+            failed_snapshots: self.failed_snapshots.clone(),
         }
     }
 
@@ -183,7 +194,8 @@ impl MetadataPublisher {
     pub fn start(self, io: &Io, quorum: &QuorumHandle, snapshots: SnapshotConfig) {
         let scope = io.tasks.child("metadata-publisher");
         let reader = MetadataReader::new(quorum.clone());
-        let generator = SnapshotGenerator::new(io.clone(), quorum.clone(), scope.clone(), snapshots);
+        let failures = self.failed_snapshots.clone();
+        let generator = SnapshotGenerator::new(io.clone(), quorum.clone(), scope.clone(), snapshots, failures);
         for (number, subscriber) in self.subscribers.iter().enumerate() {
             io.metrics.queue(format!("metadata-updates-{number}"), subscriber);
         }

@@ -5,11 +5,13 @@
 
 mod authorizations;
 mod commit_latency;
+mod kafka_exporter;
+mod metadata_errors;
 mod topic_isr;
 mod topic_requests;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use klamm_config::NodeConfig;
 use klamm_io::metrics::{Counter, Gauge, Metric};
@@ -20,6 +22,7 @@ use klamm_types::ErrorCode;
 use parking_lot::Mutex;
 
 use self::commit_latency::CommitLatency;
+use self::kafka_exporter::KafkaExporterMetrics;
 use self::topic_isr::TopicIsrCounts;
 use self::topic_requests::TopicRequestCounts;
 use crate::config::DynamicConfigs;
@@ -27,11 +30,12 @@ use crate::handlers::produce::WaitReason;
 
 pub(crate) use authorizations::AuthorizationCounts;
 pub(crate) use klamm_io::sharding::Striped;
+pub(crate) use metadata_errors::MetadataErrors;
 
 /// Request and error counts per API, across all listeners.
 pub(crate) struct RequestCounts {
-    /// The counters, indexed by API key.
-    counters: Vec<Counter>,
+    /// The counters, indexed by API key and version. A counter is registered by its first request, as in Kafka.
+    counters: Vec<Box<[OnceLock<Counter>]>>,
     /// The counters of the errors that have occurred.
     errors: Striped<Mutex<BTreeMap<(ApiKey, ErrorCode), Counter>>>,
     registry: Metrics,
@@ -56,16 +60,19 @@ pub(crate) struct BrokerMetrics {
     pub(crate) commit_latency: Box<CommitLatency>,
     pub(crate) topics: Arc<TopicRequestCounts>,
     _isr: Arc<TopicIsrCounts>,
+    _metadata_errors: Arc<MetadataErrors>,
+    /// `None` on a node that does not expose metrics.
+    _kafka_exporter: Option<Arc<KafkaExporterMetrics>>,
 }
 
 impl RequestCounts {
     pub(crate) fn new(metrics: &Metrics) -> Self {
-        let counter = |api: &ApiKey| metrics.counter(&REQUESTS, vec![("request", api.to_string())]);
         let keys = 0..=ApiKey::ALL.iter().map(|api| *api as i16).max().unwrap_or(0);
-        let by_key = |key: i16| ApiKey::ALL.iter().find(|api| **api as i16 == key);
-        // An unused API key gets a dummy counter that is not exported.
-        let counters =
-            keys.map(|key| by_key(key).map_or_else(|| Metrics::default().counter(&REQUESTS, Vec::new()), counter));
+        let counters = keys.map(|key| {
+            let api = ApiKey::ALL.iter().find(|api| **api as i16 == key);
+            let versions = 0..=api.map_or(-1, |api| *api.valid_versions().end());
+            versions.map(|_| OnceLock::new()).collect()
+        });
         Self {
             counters: counters.collect(),
             errors: Striped::default(),
@@ -73,10 +80,14 @@ impl RequestCounts {
         }
     }
 
-    pub(crate) fn count(&self, api: ApiKey) {
-        let counter = usize::try_from(api as i16).ok().and_then(|key| self.counters.get(key));
-        if let Some(counter) = counter {
-            counter.add(1);
+    pub(crate) fn count(&self, api: ApiKey, version: i16) {
+        let register = || {
+            let labels = vec![("request", api.to_string()), ("version", version.to_string())];
+            self.registry.counter(&REQUESTS, labels)
+        };
+        let versions = usize::try_from(api as i16).ok().and_then(|key| self.counters.get(key));
+        if let Some(counter) = versions.and_then(|versions| versions.get(usize::try_from(version).ok()?)) {
+            counter.get_or_init(register).add(1);
         }
     }
 
@@ -118,6 +129,9 @@ impl BrokerMetrics {
             commit_latency: Box::default(),
             topics: TopicRequestCounts::register(metrics, metadata.clone(), config.measures_requests()),
             _isr: TopicIsrCounts::register(metrics, metadata.clone(), configs.clone()),
+            _metadata_errors: MetadataErrors::for_broker(metrics, metadata.clone()),
+            _kafka_exporter: (config.serves_metrics())
+                .then(|| KafkaExporterMetrics::register(metrics, config.node_id(), metadata.clone())),
         }
     }
 }
@@ -137,7 +151,8 @@ macro_rules! metrics {
 
 metrics! {
     REQUESTS "kafka_network_requestmetrics_requests_total"
-        Some("kafka.network:type=RequestMetrics,name=RequestsPerSec"), "Number of requests, completed or in progress";
+        Some("kafka.network:type=RequestMetrics,name=RequestsPerSec"),
+        "Number of requests, completed or in progress, by API and version";
     ERRORS "kafka_network_requestmetrics_errors_total"
         Some("kafka.network:type=RequestMetrics,name=ErrorsPerSec"),
         "Number of errors in responses; each failed partition, topic or group counts as one";
@@ -153,8 +168,42 @@ metrics! {
     FAILED_FETCHES "kafka_server_brokertopicmetrics_failedfetchrequests_total"
         Some("kafka.server:type=BrokerTopicMetrics,name=FailedFetchRequestsPerSec"),
         "Number of reads that failed, excluding routine errors such as a leader change or an offset out of range";
+    REJECTED_BYTES "kafka_server_brokertopicmetrics_bytesrejected_total"
+        Some("kafka.server:type=BrokerTopicMetrics,name=BytesRejectedPerSec"),
+        "Bytes of batches that were rejected because they exceed max.message.bytes";
+    PRODUCE_CONVERSIONS "kafka_server_brokertopicmetrics_producemessageconversions_total"
+        Some("kafka.server:type=BrokerTopicMetrics,name=ProduceMessageConversionsPerSec"),
+        "Number of produced records that the broker rewrote, usually to apply the topic's compression.type";
+    FETCH_CONVERSIONS "kafka_server_brokertopicmetrics_fetchmessageconversions_total"
+        Some("kafka.server:type=BrokerTopicMetrics,name=FetchMessageConversionsPerSec"),
+        "Always 0, because no supported version of Fetch needs records in an older format";
+    BROKERS "kafka_brokers" None, "Number of unfenced brokers, reported by the one with the lowest ID";
+    BROKER_INFO "kafka_broker_info" None, "Always 1 on an unfenced broker; the labels are its ID and its first advertised address";
+    PARTITION_LEADER "kafka_topic_partition_leader" None, "ID of a partition's leader";
+    PARTITION_REPLICAS "kafka_topic_partition_replicas" None,
+        "Number of replicas of a partition, including those that a reassignment adds";
+    PARTITION_ISR "kafka_topic_partition_in_sync_replica" None, "Number of in-sync replicas of a partition";
+    PARTITION_UNDER_REPLICATED "kafka_topic_partition_under_replicated_partition" None,
+        "1 if a replica of the partition is not in sync, even one that a reassignment adds";
+    PARTITION_PREFERRED "kafka_topic_partition_leader_is_preferred" None, "1 if the partition's first replica is its leader";
+    METADATA_LOAD_ERRORS "kafka_server_brokermetadatametrics_metadata_load_error_count"
+        Some("kafka.server:type=broker-metadata-metrics,name=metadata-load-error-count"),
+        "Always 0, because a node stops if it cannot load a metadata record";
+    METADATA_APPLY_ERRORS "kafka_server_brokermetadatametrics_metadata_apply_error_count"
+        Some("kafka.server:type=broker-metadata-metrics,name=metadata-apply-error-count"),
+        "Number of metadata snapshots that this broker could not write; a failure to apply metadata stops the node";
+    METADATA_ERRORS "kafka_controller_kafkacontroller_metadataerrorcount"
+        Some("kafka.controller:type=KafkaController,name=MetadataErrorCount"),
+        "Number of metadata snapshots that this controller could not write; a failure to apply metadata stops the node";
+    IN_SYNC_REPLICAS "kafka_cluster_partition_insyncreplicascount" Some("kafka.cluster:type=Partition,name=InSyncReplicasCount"),
+        "Number of in-sync replicas of the topic's partitions that this broker leads";
+    UNDER_REPLICATED "kafka_cluster_partition_underreplicated" Some("kafka.cluster:type=Partition,name=UnderReplicated"),
+        "Number of the topic's partitions led by this broker that have fewer in-sync replicas than their replication factor";
+    REASSIGNING_PARTITIONS "kafka_server_replicamanager_reassigningpartitions"
+        Some("kafka.server:type=ReplicaManager,name=ReassigningPartitions"),
+        "Partitions led by this broker that are being reassigned";
     REPLICAS "kafka_cluster_partition_replicascount" Some("kafka.cluster:type=Partition,name=ReplicasCount"),
-        "Number of replicas of the topic's partitions that this broker leads";
+        "Number of replicas of the topic's partitions that this broker leads, without those that a reassignment adds";
     AT_MIN_ISR "kafka_cluster_partition_atminisr" Some("kafka.cluster:type=Partition,name=AtMinIsr"),
         "Number of the topic's partitions led by this broker that have exactly min.insync.replicas in-sync replicas";
     UNDER_MIN_ISR "kafka_cluster_partition_underminisr" Some("kafka.cluster:type=Partition,name=UnderMinIsr"),
@@ -168,6 +217,9 @@ metrics! {
     HANDLER_IDLE "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent"
         Some("kafka.server:type=KafkaRequestHandlerPool,name=RequestHandlerAvgIdlePercent"),
         "Recent idle fraction of the network threads, which also handle the requests, from 0 to 1";
+    HANDLER_IDLE_NANOSECONDS "kafka_server_kafkarequesthandlerpool_requesthandleravgidlepercent_count"
+        Some("kafka.server:type=KafkaRequestHandlerPool,name=RequestHandlerAvgIdlePercent"),
+        "Time in nanoseconds that the average network thread has waited for work";
     THREAD_IDLE "klamm_network_thread_idle_seconds_total" None, "Time in seconds that a network thread has waited for work";
     AUTHENTICATIONS "kafka_server_socket_server_metrics_successful_authentication_total"
         Some("kafka.server:type=socket-server-metrics,name=successful-authentication-total"),
@@ -344,22 +396,37 @@ metrics! {
 mod tests {
     use super::*;
 
-    /// Converts an MBean name as the JMX exporter's usual rules do.
-    fn exported(mbean: &str) -> String {
+    /// Converts an MBean name as the JMX exporter's usual rules do, for its value and for its `Count` attribute.
+    fn exported(mbean: &str) -> [String; 2] {
         let (domain, rest) = mbean.split_once(":type=").unwrap();
         let (kind, name) = rest.split_once(",name=").unwrap();
+        let kind = kind.replace("broker-metadata-metrics", "brokermetadatametrics");
         let suffix = if name.ends_with("PerSec") { "_total" } else { "" };
-        let name = name.trim_end_matches("PerSec").replace("Percent", "_percent");
-        let joined = format!("{}_{kind}_{name}{suffix}", domain.replace('.', "_"));
-        joined.replace('-', "_").to_lowercase()
+        let value = name.trim_end_matches("PerSec").replace("Percent", "_percent") + suffix;
+        [value, format!("{name}_count")].map(|name| {
+            format!("{domain}_{kind}_{name}")
+                .replace(['.', '-'], "_")
+                .to_lowercase()
+        })
     }
 
     #[test]
     fn metric_names_match_kafkas_mbeans() {
         for metric in ALL {
             match metric.mbean {
-                Some(mbean) => assert_eq!(metric.name, exported(mbean)),
-                None => assert!(metric.name.starts_with("klamm_"), "{}", metric.name),
+                Some(mbean) => assert!(
+                    exported(mbean).iter().any(|name| name == metric.name),
+                    "{}",
+                    metric.name
+                ),
+                None => {
+                    let prefixes = ["klamm_", "kafka_broker", "kafka_topic_"];
+                    assert!(
+                        prefixes.iter().any(|prefix| metric.name.starts_with(prefix)),
+                        "{}",
+                        metric.name
+                    );
+                }
             }
         }
     }

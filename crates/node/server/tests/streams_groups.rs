@@ -9,6 +9,8 @@ use klamm_protocol::messages::streams_group_heartbeat_request::{Subtopology, Top
 use klamm_protocol::messages::*;
 use klamm_types::ErrorCode;
 
+use super::groups::await_coordinator;
+use super::metrics::value;
 use super::node::{Node, with_node};
 
 const SETTINGS: &str = "offsets.topic.replication.factor=1\ngroup.streams.initial.rebalance.delay.ms=0\n\
@@ -85,6 +87,17 @@ fn internal_topics_are_created_and_tasks_assigned() {
             (tasks[0].subtopology_id.as_str(), tasks[0].partitions.as_slice()),
             ("0", &[0, 1, 2][..])
         );
+    });
+}
+
+#[test]
+fn a_join_counts_as_a_rebalance() {
+    with_node(SETTINGS, |node| async move {
+        let name = "kafka_server_group_coordinator_metrics_streams_group_rebalance_count";
+        await_coordinator(&node, "g").await;
+        assert_eq!(value(&node, name, &[]), Some(0.0));
+        heartbeat(&node, "missing", 0, 1).await;
+        assert_eq!(value(&node, name, &[]), Some(1.0));
     });
 }
 

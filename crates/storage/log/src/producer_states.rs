@@ -4,7 +4,7 @@
 //! The state is derived from the log. Rebuilding it from the newest snapshot and the later batches gives the same
 //! state.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use hashbrown::HashMap;
@@ -58,8 +58,8 @@ pub struct ProducerStates {
     can_shrink: bool,
     verifications: HashMap<ProducerId, VerificationState, foldhash::fast::FixedState>,
     last_guard_id: u64,
-    /// First offset of each transaction without a marker.
-    ongoing: BTreeSet<Offset>,
+    /// Maps the first offset of each transaction without a marker to its producer.
+    ongoing: BTreeMap<Offset, ProducerId>,
     /// Maps first offset to marker offset for each completed transaction whose marker is not below the high watermark yet.
     unreplicated: BTreeMap<Offset, Offset>,
     /// The log offset up to which this state is current.
@@ -76,7 +76,7 @@ impl ProducerStates {
             can_shrink: false,
             verifications: HashMap::default(),
             last_guard_id: 0,
-            ongoing: BTreeSet::new(),
+            ongoing: BTreeMap::new(),
             unreplicated: BTreeMap::new(),
             end_offset,
             counted: CountedProducers::default(),
@@ -130,7 +130,8 @@ impl ProducerStates {
         state.update(append.updated());
         state.last_append_time = state.last_append_time.max(now);
         self.can_shrink = true;
-        self.ongoing.extend(append.started_txns());
+        self.ongoing
+            .extend(append.started_txns().iter().map(|first| (*first, id)));
     }
 
     /// Returns the last stable offset immediately after the marker of `completed`. One follower append can include later
@@ -141,12 +142,12 @@ impl ProducerStates {
         let mut others = self
             .ongoing
             .range(..end)
-            .filter(|first| **first != completed.first_offset);
-        others.next().copied().unwrap_or(end)
+            .filter(|(first, _)| **first != completed.first_offset);
+        others.next().map_or(end, |(first, _)| *first)
     }
 
     pub(crate) fn complete_txn(&mut self, completed: &CompletedTxn) {
-        if self.ongoing.remove(&completed.first_offset) {
+        if self.ongoing.remove(&completed.first_offset).is_some() {
             self.unreplicated.insert(completed.first_offset, completed.last_offset);
         }
     }
@@ -154,7 +155,7 @@ impl ProducerStates {
     /// Returns the first offset of the oldest transaction that is still open or whose marker is not yet below the high
     /// watermark.
     pub(crate) fn first_unstable_offset(&self) -> Option<Offset> {
-        let ongoing = self.ongoing.first();
+        let ongoing = self.ongoing.keys().next();
         let unreplicated = self.unreplicated.keys().next();
         ongoing.into_iter().chain(unreplicated).min().copied()
     }
@@ -162,7 +163,17 @@ impl ProducerStates {
     /// Returns the first offset of the oldest open transaction. The cleaner must not compact records at or after this
     /// offset.
     pub fn first_undecided_offset(&self) -> Option<Offset> {
-        self.ongoing.first().copied()
+        self.ongoing.keys().next().copied()
+    }
+
+    /// Returns when the oldest open transaction last appended, or -1 if there is none. The timestamp of its last record
+    /// counts only if this process has not appended any, because a client can set it to any value.
+    pub(crate) fn oldest_txn_append_time(&self) -> Timestamp {
+        let oldest = self.ongoing.values().next().and_then(|id| self.producers.get(id));
+        oldest.map_or(Timestamp::NONE, |state| match state.last_append_time {
+            Timestamp::NONE => state.last_timestamp,
+            appended => appended,
+        })
     }
 
     /// Removes the completed transactions whose markers are below `offset`, and therefore replicated or deleted.
@@ -225,7 +236,7 @@ impl ProducerStates {
             state.last_append_time = previous.map_or(Timestamp::NONE, |previous| previous.last_append_time);
             if !state.is_expired(now, expiration_ms) {
                 if let Some(first_offset) = state.current_txn_first_offset() {
-                    self.ongoing.insert(first_offset);
+                    self.ongoing.insert(first_offset, entry.producer_id);
                 }
                 self.producers.insert(entry.producer_id, state);
             }

@@ -28,6 +28,8 @@ pub struct Leader {
     progress: Box<[Progress]>,
     isr: Isr,
     is_reassigning: bool,
+    /// Whether the committed ISR is smaller than the replication factor.
+    is_under_replicated: bool,
     /// Whether the metadata names another leader, so that this one only finishes its commits.
     has_resigned: bool,
 }
@@ -92,6 +94,7 @@ impl Leader {
             progress: collect_exactly(progress, registration),
             isr: Isr::committed(&registration.isr),
             is_reassigning: registration.is_reassigning(),
+            is_under_replicated: registration.is_under_replicated(),
             has_resigned: false,
         }
     }
@@ -128,6 +131,7 @@ impl Leader {
         self.progress = collect_exactly(progress, registration);
         self.isr = Isr::committed(&registration.isr);
         self.is_reassigning = registration.is_reassigning();
+        self.is_under_replicated = registration.is_under_replicated();
         if is_new_epoch {
             self.epoch = registration.leader_epoch;
             self.epoch_start = own_end;
@@ -159,6 +163,10 @@ impl Leader {
 
     pub(super) fn has_resigned(&self) -> bool {
         self.has_resigned
+    }
+
+    pub(super) fn is_under_replicated(&self) -> bool {
+        self.is_under_replicated
     }
 
     /// Returns the number of replicas, including the leader.

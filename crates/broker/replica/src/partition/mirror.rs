@@ -196,6 +196,7 @@ pub(super) fn skip_marker(state: &ReplicaState, header: &BatchHeader) -> Result<
         log_append_time: None,
         log_start_offset: log.log_start_offset(),
         is_duplicate: true,
+        is_converted: false,
     };
     Ok(state.append_result(info, state.role.epoch(), 0))
 }

@@ -319,6 +319,8 @@ impl Partition {
                 start: log.log_start_offset(),
                 end: log.log_end_offset(),
                 high_watermark: log.high_watermark(),
+                last_stable_offset: log.status().last_stable_offset,
+                oldest_txn_append_time: log.status().oldest_txn_append_time,
             }),
         }
     }

@@ -86,7 +86,7 @@ impl ReplicaState {
         let mut leader = self.role.leader().ok().filter(|_| self.log.is_some()).into_iter();
         match count {
             Count::Leaders => leader.next().is_some(),
-            Count::UnderReplicated => leader.any(|leader| leader.in_sync_count() < leader.replicas_count()),
+            Count::UnderReplicated => leader.any(|leader| leader.is_under_replicated()),
             Count::UnderMinInSync => leader.any(|leader| leader.in_sync_count() < self.in_sync_min(leader)),
             Count::Offline => self.log.is_none(),
         }

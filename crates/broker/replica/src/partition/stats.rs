@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use klamm_log::AppendInfo;
-use klamm_types::Offset;
+use klamm_types::{Offset, Timestamp};
 
 /// Traffic counters since the partition was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -49,6 +49,9 @@ pub(crate) struct LogStats {
     pub(crate) start: Offset,
     pub(crate) end: Offset,
     pub(crate) high_watermark: Offset,
+    pub(crate) last_stable_offset: Offset,
+    /// -1 if no transaction is open.
+    pub(crate) oldest_txn_append_time: Timestamp,
 }
 
 impl TrafficCounters {

@@ -175,9 +175,9 @@ impl ReplicaManager {
             return Vec::new();
         }
         change.publish();
+        self.past_traffic.lock().add(&removed_logs, &progress.image);
         let resign = |partition: Arc<Partition>| {
             progress.busy.insert(partition.name().clone(), DiskJob::Remove);
-            self.past_traffic.lock().add(partition.traffic().snapshot());
             let leader = partition.followed();
             let removed = self.resign(&partition, &progress.image);
             if let Some(leader) = leader {

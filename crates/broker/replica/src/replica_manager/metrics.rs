@@ -1,9 +1,12 @@
 //! Partition and replication metrics, collected on demand.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use klamm_config::keys;
 use klamm_io::metrics::{Collect, Labels, Metric, Sample};
-use klamm_types::TopicName;
+use klamm_metadata::MetadataImage;
+use klamm_types::{Timestamp, TopicName, Uuid};
 
 use super::ReplicaManager;
 use crate::directories::log_directories::LogDirectories;
@@ -11,6 +14,26 @@ use crate::directories::moves::DirectoryMoves;
 use crate::fetcher::set_aside::SetAsideKind;
 use crate::partition::isr::IsrTracker;
 use crate::partition::{Count, Partition, Traffic, Work, WorkQueues};
+
+/// The traffic of the partitions that have left this broker. Prometheus would take a counter that falls for a restart, and
+/// show all of its remainder as new traffic.
+#[derive(Clone, Debug, Default)]
+pub(super) struct PastTraffic {
+    total: Traffic,
+    /// Has only the topics that existed at the last removal.
+    by_topic: BTreeMap<Uuid, Traffic>,
+}
+
+impl PastTraffic {
+    pub(super) fn add(&mut self, removed: &[Arc<Partition>], image: &MetadataImage) {
+        for partition in removed {
+            let traffic = partition.traffic().snapshot();
+            self.total.add(traffic);
+            self.by_topic.entry(partition.topic_id()).or_default().add(traffic);
+        }
+        self.by_topic.retain(|id, _| image.topics.get(*id).is_some());
+    }
+}
 
 impl Collect for ReplicaManager {
     fn collect(&self, samples: &mut Vec<Sample>) {
@@ -79,14 +102,22 @@ impl Collect for ReplicaManager {
 fn collect_partitions(manager: &ReplicaManager, samples: &mut Vec<Sample>) -> i64 {
     let mut blocked = 0_usize;
     let mut queued_writes = 0_usize;
+    let mut late_transactions = 0_usize;
+    let timeout_ms = manager.context.config().get(keys::TRANSACTION_MAX_TIMEOUT_MS);
+    let now = manager.context.io.clock.wall();
+    let late_times = Timestamp(0)..now.plus_ms(-i64::from(timeout_ms) - LATE_TRANSACTION_MARGIN_MS);
     let work = &manager.context.work;
     let mut lag_max = 0;
     let mut topics: BTreeMap<TopicName, Traffic> = BTreeMap::new();
+    let past = manager.past_traffic.lock().clone();
+    let mut all = past.total;
     for partition in &work.partitions(Work::Stored) {
+        let traffic = partition.traffic().snapshot();
+        all.add(traffic);
         topics
             .entry(partition.name().topic.clone())
-            .or_default()
-            .add(partition.traffic().snapshot());
+            .or_insert_with(|| past.by_topic.get(&partition.topic_id()).copied().unwrap_or_default())
+            .add(traffic);
         let stats = partition.stats();
         blocked += usize::from(stats.is_blocked);
         queued_writes += stats.queued_writes;
@@ -99,14 +130,17 @@ fn collect_partitions(manager: &ReplicaManager, samples: &mut Vec<Sample>) -> i6
             samples.push(Sample::gauge(&LOG_START_OFFSET, labels.clone(), log.start.0));
             if stats.is_leader {
                 samples.push(Sample::gauge(&CURRENT_OFFSET, labels.clone(), log.high_watermark.0));
+                samples.push(Sample::gauge(&OLDEST_OFFSET, labels.clone(), log.start.0));
+                late_transactions += usize::from(late_times.contains(&log.oldest_txn_append_time));
             }
+            let unstable = log.high_watermark - log.last_stable_offset;
+            samples.push(Sample::gauge(&LAST_STABLE_OFFSET_LAG, labels.clone(), unstable));
             samples.push(Sample::gauge(&LOG_END_OFFSET, labels, log.end.0));
         }
     }
     samples.push(Sample::count(&BLOCKED_PARTITIONS, Vec::new(), blocked));
     samples.push(Sample::count(&QUEUED_WRITES, Vec::new(), queued_writes));
-    let mut all = *manager.past_traffic.lock();
-    topics.values().for_each(|traffic| all.add(*traffic));
+    samples.push(Sample::count(&LATE_TRANSACTIONS, Vec::new(), late_transactions));
     collect_traffic(all, &Vec::new(), samples);
     for (topic, traffic) in topics {
         collect_traffic(traffic, &vec![("topic", topic.to_string())], samples);
@@ -196,7 +230,10 @@ fn collect_removals(manager: &ReplicaManager, samples: &mut Vec<Sample>) {
 fn collect_replication(isr: &IsrTracker, lag_max: i64, samples: &mut Vec<Sample>) {
     let fetcher_labels = vec![("clientId", "Replica".to_owned())];
     samples.push(Sample::gauge(&LAG_MAX, fetcher_labels, lag_max));
-    for (metric, count) in [&ISR_SHRINKS, &ISR_EXPANDS].into_iter().zip(isr.changes_counts()) {
+    for (metric, count) in [&ISR_SHRINKS, &ISR_EXPANDS, &FAILED_ISR_UPDATES]
+        .into_iter()
+        .zip(isr.changes_counts())
+    {
         samples.push(Sample::counter(metric, Vec::new(), count));
     }
 }
@@ -237,6 +274,9 @@ fn collect_traffic(traffic: Traffic, labels: &Labels, samples: &mut Vec<Sample>)
     }
 }
 
+/// The time beyond `transaction.max.timeout.ms` after which an open transaction counts as late (KIP-664).
+const LATE_TRANSACTION_MARGIN_MS: i64 = 5 * 60 * 1000;
+
 macro_rules! metrics {
     ($($constant:ident $name:literal $mbean:expr, $help:literal;)*) => {
         $(static $constant: Metric = Metric { name: $name, mbean: $mbean, help: $help };)*
@@ -257,7 +297,7 @@ metrics! {
         "Partitions taken offline because an internal invariant was violated";
     UNDER_REPLICATED "kafka_server_replicamanager_underreplicatedpartitions"
         Some("kafka.server:type=ReplicaManager,name=UnderReplicatedPartitions"),
-        "Partitions led by this broker that have out-of-sync replicas";
+        "Partitions led by this broker that have fewer in-sync replicas than their replication factor";
     UNDER_MIN_IN_SYNC "kafka_server_replicamanager_underminisrpartitioncount"
         Some("kafka.server:type=ReplicaManager,name=UnderMinIsrPartitionCount"),
         "Partitions led by this broker that have fewer in-sync replicas than min.insync.replicas";
@@ -282,6 +322,13 @@ metrics! {
         Some("kafka.log:type=Log,name=LogEndOffset"), "Log end offset of a partition: the offset of the next record";
     CURRENT_OFFSET "kafka_topic_partition_current_offset" None,
         "High watermark of a partition that this broker leads; the metric name matches kafka_exporter's";
+    OLDEST_OFFSET "kafka_topic_partition_oldest_offset" None, "Log start offset of a partition that this broker leads";
+    LAST_STABLE_OFFSET_LAG "kafka_cluster_partition_laststableoffsetlag"
+        Some("kafka.cluster:type=Partition,name=LastStableOffsetLag"),
+        "Committed offsets of a partition that an open transaction hides from read_committed consumers";
+    LATE_TRANSACTIONS "kafka_server_replicamanager_partitionswithlatetransactionscount"
+        Some("kafka.server:type=ReplicaManager,name=PartitionsWithLateTransactionsCount"),
+        "Partitions led by this broker whose oldest open transaction has been idle for transaction.max.timeout.ms plus five minutes";
     MESSAGES_IN "kafka_server_brokertopicmetrics_messagesin_total"
         Some("kafka.server:type=BrokerTopicMetrics,name=MessagesInPerSec"), "Records that clients produced";
     BYTES_IN "kafka_server_brokertopicmetrics_bytesin_total"
@@ -351,6 +398,9 @@ metrics! {
     ISR_EXPANDS "kafka_server_replicamanager_isrexpands_total"
         Some("kafka.server:type=ReplicaManager,name=IsrExpandsPerSec"),
         "ISR expansions requested by this broker as leader";
+    FAILED_ISR_UPDATES "kafka_server_replicamanager_failedisrupdates_total"
+        Some("kafka.server:type=ReplicaManager,name=FailedIsrUpdatesPerSec"),
+        "ISR changes of this broker for which the controller returned an error";
     ISR_CHANGES "klamm_replica_isr_changes_wanted" None,
         "Partitions led by this broker with an ISR change that has not been sent to the controller yet";
     EXCLUDED_FOLLOWERS "klamm_replica_excluded_followers" None,

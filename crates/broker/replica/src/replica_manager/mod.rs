@@ -67,8 +67,7 @@ pub struct ReplicaManager {
     assignments: Arc<DirectoryAssignments>,
     fetchers: Arc<Fetchers>,
     isr: Arc<IsrTracker>,
-    /// The accumulated traffic of removed partitions.
-    past_traffic: Mutex<Traffic>,
+    past_traffic: Mutex<metrics::PastTraffic>,
 }
 
 impl ReplicaManager {

@@ -59,8 +59,11 @@ impl GroupCoordinators {
         };
         let machine = GroupCoordinatorConfig::new(config.clone());
         let members = BrokerMembers::default();
+        let rebalances = metrics::RebalanceMetrics::register(&io.metrics);
         let groups = Self::start(io, shards, outbox.clone(), move || {
-            GroupCoordinator::new(machine.clone()).with_broker_members(members.clone())
+            GroupCoordinator::new(machine.clone())
+                .with_broker_members(members.clone())
+                .with_rebalance_counts(rebalances.counts())
         });
         (groups, outbox)
     }
@@ -110,7 +113,7 @@ impl ShardMachine for GroupCoordinator {
     }
 
     fn metric_values(&self) -> Vec<MetricValue> {
-        metrics::metric_values(&self.gauges())
+        metrics::metric_values(self)
     }
 
     fn writer(call: &GroupTask) -> Writer {

@@ -24,6 +24,7 @@ pub use consumer::event::{ConsumerChange, ConsumerJoin, ConsumerLeave};
 pub(crate) use delete::{delete_group, delete_groups, offset_tombstone};
 pub use list::GroupFilter;
 pub(crate) use list::{list_groups, type_and_state};
+use modern::ModernGroup;
 pub use modern::{FenceReason, ModernEvent, group_config};
 pub(crate) use share::ShareGroup;
 pub use share::{ShareEvent, ShareStateAction, ShareStateChange, ShareStateOutcome};
@@ -38,4 +39,15 @@ pub(crate) enum Group {
     Consumer(Box<ConsumerGroup>),
     Share(Box<ShareGroup>),
     Streams(Box<StreamsGroup>),
+}
+
+impl Group {
+    pub(crate) fn member_count(&self) -> usize {
+        match self {
+            Self::Classic(group) => group.members.len(),
+            Self::Consumer(group) => group.member_count(),
+            Self::Share(group) => group.member_count(),
+            Self::Streams(group) => group.member_count(),
+        }
+    }
 }

@@ -4,6 +4,7 @@
 //! or when that one is old enough (`metadata.log.max.snapshot.interval.ms`). Only one is written at a time.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use klamm_config::{NodeConfig, keys};
@@ -45,10 +46,17 @@ pub(crate) struct SnapshotGenerator {
     bytes_since_last: usize,
     last_at: Monotonic,
     writing: Option<TaskHandle>,
+    failures: Arc<AtomicU64>,
 }
 
 impl SnapshotGenerator {
-    pub(crate) fn new(io: Io, quorum: QuorumHandle, scope: Tasks, config: SnapshotConfig) -> Self {
+    pub(crate) fn new(
+        io: Io,
+        quorum: QuorumHandle,
+        scope: Tasks,
+        config: SnapshotConfig,
+        failures: Arc<AtomicU64>,
+    ) -> Self {
         Self {
             last_at: io.clock.monotonic(),
             io,
@@ -57,6 +65,7 @@ impl SnapshotGenerator {
             config,
             bytes_since_last: 0,
             writing: None,
+            failures,
         }
     }
 
@@ -86,7 +95,12 @@ impl SnapshotGenerator {
         let io = self.io.clone();
         let quorum = self.quorum.clone();
         let published = published.clone();
-        let write = async move { write_snapshot(&io, &quorum, &published).await };
+        let failures = self.failures.clone();
+        let write = async move {
+            let result = write_snapshot(&io, &quorum, &published).await;
+            failures.fetch_add(result.is_err().into(), Ordering::Relaxed);
+            result
+        };
         self.writing = Some(self.scope.spawn(TaskKind::SnapshotWriter, write));
     }
 }

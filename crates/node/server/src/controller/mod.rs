@@ -21,7 +21,7 @@ use crate::authorization::Authorization;
 use crate::config::{DynamicConfigs, LogLevels};
 use crate::error_code::map_controller_error;
 use crate::metrics;
-use crate::metrics::RequestCounts;
+use crate::metrics::{MetadataErrors, RequestCounts};
 use crate::request::{Call, HandlerOutcome, Origin, RequestError};
 use crate::session::MetadataView;
 
@@ -42,6 +42,7 @@ pub struct ControllerNode {
     pub(crate) authorization: Option<Authorization>,
     pub(crate) audit: Audit,
     pub(crate) requests: RequestCounts,
+    _metadata_errors: Arc<MetadataErrors>,
 }
 
 /// The components needed to build a [`ControllerNode`].
@@ -81,6 +82,7 @@ impl ControllerNode {
         let metrics = io.metrics.clone();
         let node = Arc::new(Self {
             requests: RequestCounts::new(&metrics),
+            _metadata_errors: MetadataErrors::for_controller(&metrics, metadata.clone()),
             authorization: authorization.map(|authorization| authorization.with_metrics(&io, "controller")),
             links: NodeLinks::new(controller.clone(), io.clock.clone(), config.node_id()),
             io,

@@ -352,8 +352,8 @@ impl Apis {
             return Err(self.reject_version(api, version, header.client_id));
         }
         match self {
-            Self::Broker(broker) => broker.metrics.requests.count(api),
-            Self::Controller(node) => node.requests.count(api),
+            Self::Broker(broker) => broker.metrics.requests.count(api, version),
+            Self::Controller(node) => node.requests.count(api, version),
         }
         // The first requests precede the authentication, and only its handler knows whether a fetch comes from a follower.
         if !matches!(

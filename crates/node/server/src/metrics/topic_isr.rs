@@ -1,4 +1,5 @@
-//! Counts, for each topic, the partitions led by this broker that are at or under `min.insync.replicas`.
+//! Counts, for each topic, the partitions led by this broker that are under-replicated, being reassigned, or at or under
+//! `min.insync.replicas`.
 //!
 //! Kafka has a series per partition for these metrics. Klamm reports the sum per topic, so that the number of series does
 //! not depend on the number of partitions. A scrape examines only the topics that changed since the previous scrape.
@@ -34,6 +35,9 @@ struct CachedCounts {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Counts {
     replicas: usize,
+    in_sync_replicas: usize,
+    under_replicated: usize,
+    reassigning: usize,
     at_min_isr: usize,
     under_min_isr: usize,
 }
@@ -58,6 +62,7 @@ impl Collect for TopicIsrCounts {
         let mut cache = self.cache.lock();
         let previous = std::mem::take(&mut *cache);
         let mut at_min_isr = 0;
+        let mut reassigning = 0;
         for (id, topic) in &published.image.topics.by_id {
             let resource = ConfigResource::topic(&topic.name);
             let key = keys::topic::MIN_INSYNC_REPLICAS;
@@ -76,9 +81,12 @@ impl Collect for TopicIsrCounts {
             };
             cache.insert(*id, cached);
             at_min_isr += counts.at_min_isr;
+            reassigning += counts.reassigning;
             if counts.replicas > 0 {
                 for (metric, count) in [
                     (&super::REPLICAS, counts.replicas),
+                    (&super::IN_SYNC_REPLICAS, counts.in_sync_replicas),
+                    (&super::UNDER_REPLICATED, counts.under_replicated),
                     (&super::AT_MIN_ISR, counts.at_min_isr),
                     (&super::UNDER_MIN_ISR, counts.under_min_isr),
                 ] {
@@ -87,6 +95,7 @@ impl Collect for TopicIsrCounts {
             }
         }
         samples.push(Sample::count(&super::AT_MIN_ISR_PARTITIONS, Vec::new(), at_min_isr));
+        samples.push(Sample::count(&super::REASSIGNING_PARTITIONS, Vec::new(), reassigning));
     }
 }
 
@@ -95,7 +104,10 @@ fn count(topic: &TopicImage, leader: NodeId, min_isr: usize) -> Counts {
     for partition in topic.partitions.values().filter(|partition| partition.leader == leader) {
         // As for produce requests, the minimum is capped at the replication factor.
         let min_isr = min_isr.min(partition.replicas.len());
-        counts.replicas += partition.replicas.len();
+        counts.replicas += partition.replication_factor();
+        counts.in_sync_replicas += partition.isr.len();
+        counts.under_replicated += usize::from(partition.is_under_replicated());
+        counts.reassigning += usize::from(partition.is_reassigning());
         counts.at_min_isr += usize::from(partition.isr.len() == min_isr);
         counts.under_min_isr += usize::from(partition.isr.len() < min_isr);
     }

@@ -1,4 +1,5 @@
-//! Counts the appends and reads of each topic, and those that failed, as Kafka's `BrokerTopicMetrics` does.
+//! Counts the appends and reads of each topic, those that failed, and rejected and converted records, as
+//! Kafka's `BrokerTopicMetrics` does.
 //!
 //! A count takes one uncontended lock and one hash lookup. A topic has series from its first use until it is deleted.
 
@@ -9,6 +10,7 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use klamm_io::Metrics;
 use klamm_io::metrics::{Collect, Labels, Sample};
+use klamm_log::AppendInfo;
 use klamm_quorum::MetadataCache;
 use klamm_replica::Partition;
 use klamm_types::{ErrorCode, TopicName, Uuid};
@@ -35,6 +37,8 @@ struct Stripe {
 struct Counts {
     produces: u64,
     failed_produces: u64,
+    rejected_bytes: u64,
+    converted_records: u64,
     fetches: u64,
     failed_fetches: u64,
 }
@@ -50,10 +54,18 @@ impl TopicRequestCounts {
         counts
     }
 
-    pub(crate) fn count_produce(&self, partition: &Partition, error: ErrorCode) {
+    /// Counts the append of a batch of `bytes`.
+    pub(crate) fn count_produce(&self, partition: &Partition, bytes: usize, result: Result<&AppendInfo, ErrorCode>) {
         self.update(partition, |counts| {
             counts.produces += 1;
-            counts.failed_produces += u64::from(is_failed_produce(error));
+            match result {
+                Ok(info) if info.is_converted => {
+                    counts.converted_records += (info.last_offset - info.first_offset + 1).unsigned_abs();
+                }
+                Ok(_) => {}
+                Err(ErrorCode::MESSAGE_TOO_LARGE) => counts.rejected_bytes += bytes as u64,
+                Err(error) => counts.failed_produces += u64::from(is_failed_produce(error)),
+            }
         });
     }
 
@@ -122,6 +134,8 @@ impl Counts {
     fn add(&mut self, other: Self) {
         self.produces += other.produces;
         self.failed_produces += other.failed_produces;
+        self.rejected_bytes += other.rejected_bytes;
+        self.converted_records += other.converted_records;
         self.fetches += other.fetches;
         self.failed_fetches += other.failed_fetches;
     }
@@ -130,6 +144,9 @@ impl Counts {
         for (metric, count) in [
             (&super::PRODUCES, self.produces),
             (&super::FAILED_PRODUCES, self.failed_produces),
+            (&super::REJECTED_BYTES, self.rejected_bytes),
+            (&super::PRODUCE_CONVERSIONS, self.converted_records),
+            (&super::FETCH_CONVERSIONS, 0),
             (&super::FETCHES, self.fetches),
             (&super::FAILED_FETCHES, self.failed_fetches),
         ] {

@@ -2,18 +2,34 @@
 //! its network threads and of its request handler threads have the same value.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use klamm_io::metrics::{Collect, Sample};
 use klamm_io::{Metrics, NetworkThreads};
+use parking_lot::Mutex;
 
 use crate::metrics;
 
 #[derive(Debug)]
-pub(super) struct ThreadMetrics(Arc<NetworkThreads>);
+pub(super) struct ThreadMetrics {
+    threads: Arc<NetworkThreads>,
+    average: Mutex<AverageIdleTime>,
+}
+
+/// The idle time of the average thread. It accumulates, so that it neither jumps nor falls when the number of threads changes.
+#[derive(Debug, Default)]
+struct AverageIdleTime {
+    total: Duration,
+    /// The idle time of each thread at the previous collection.
+    previous: Vec<Duration>,
+}
 
 impl ThreadMetrics {
     pub(super) fn register(metrics: &Metrics, threads: Arc<NetworkThreads>) -> Arc<Self> {
-        let source = Arc::new(Self(threads));
+        let source = Arc::new(Self {
+            threads,
+            average: Mutex::default(),
+        });
         metrics.register(&source);
         source
     }
@@ -21,7 +37,8 @@ impl ThreadMetrics {
 
 impl Collect for ThreadMetrics {
     fn collect(&self, samples: &mut Vec<Sample>) {
-        let threads = self.0.idle_times();
+        let mut average = self.average.lock();
+        let threads = self.threads.idle_times();
         if threads.is_empty() {
             return;
         }
@@ -34,11 +51,27 @@ impl Collect for ThreadMetrics {
             ));
         }
         // A retired thread is always idle, and would hide the saturation of the others.
-        let in_use = threads.iter().enumerate().filter(|(index, _)| self.0.is_in_use(*index));
-        let ratios: Vec<f64> = in_use.map(|(_, idle)| idle.recent_ratio).collect();
-        let average = ratios.iter().sum::<f64>() / ratios.len() as f64;
+        let in_use = threads
+            .iter()
+            .enumerate()
+            .filter(|(index, _)| self.threads.is_in_use(*index));
+        let in_use: Vec<_> = in_use.collect();
+        let ratio = in_use.iter().map(|(_, idle)| idle.recent_ratio).sum::<f64>() / in_use.len() as f64;
         for metric in [&metrics::NETWORK_IDLE, &metrics::HANDLER_IDLE] {
-            samples.push(Sample::float_gauge(metric, Vec::new(), average));
+            samples.push(Sample::float_gauge(metric, Vec::new(), ratio));
         }
+        let previous = |index: usize| average.previous.get(index).copied().unwrap_or_default();
+        let increase: Duration = in_use
+            .iter()
+            .map(|(index, idle)| idle.total.saturating_sub(previous(*index)))
+            .sum();
+        average.total += increase.div_f64(in_use.len().max(1) as f64);
+        average.previous = threads.iter().map(|idle| idle.total).collect();
+        let nanoseconds = u64::try_from(average.total.as_nanos()).unwrap_or(u64::MAX);
+        samples.push(Sample::counter(
+            &metrics::HANDLER_IDLE_NANOSECONDS,
+            Vec::new(),
+            nanoseconds,
+        ));
     }
 }

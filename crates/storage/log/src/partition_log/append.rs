@@ -56,6 +56,8 @@ pub struct AppendInfo {
     pub log_start_offset: Offset,
     /// Whether these records were already in the log, in which case nothing was appended.
     pub is_duplicate: bool,
+    /// Whether the leader rewrote the batch, usually to compress it with the topic's codec.
+    pub is_converted: bool,
 }
 
 /// The totals of an append that decide whether it needs a new segment.
@@ -176,6 +178,7 @@ impl PartitionLog {
         }
         let validated = checked.assign(batch, self.log_end_offset, append.leader_epoch);
         let header = validated.header;
+        let is_converted = validated.rewritten.is_some();
         let bytes = match validated.rewritten {
             Some(rewritten) => Cow::Owned(rewritten),
             None => Cow::Borrowed(batch.get(..header.size_bytes()).unwrap_or_default()),
@@ -199,6 +202,7 @@ impl PartitionLog {
         appender.finish()?;
         Ok(AppendInfo {
             log_append_time: info.log_append_time.or(validated.log_append_time),
+            is_converted,
             ..info
         })
     }
@@ -240,6 +244,7 @@ impl Appender<'_> {
             log_append_time: None,
             log_start_offset: self.log.log_start_offset,
             is_duplicate: false,
+            is_converted: false,
         })
     }
 

@@ -132,6 +132,7 @@ impl Appender<'_> {
             log_append_time: None,
             log_start_offset: self.log.log_start_offset,
             is_duplicate: false,
+            is_converted: false,
         };
         for (index, part) in parts.into_iter().enumerate() {
             let info = match self.append(&part) {

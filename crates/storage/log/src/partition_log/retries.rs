@@ -31,6 +31,7 @@ pub(super) fn find_original(log: &PartitionLog, batch: &BatchHeader) -> Result<O
         log_append_time: Some(original.timestamp),
         log_start_offset: log.log_start_offset,
         is_duplicate: true,
+        is_converted: false,
     }))
 }
 

@@ -7,7 +7,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use klamm_types::{LeaderEpoch, Offset, TopicPartition};
+use klamm_types::{LeaderEpoch, Offset, Timestamp, TopicPartition};
 
 use super::{BatchValidator, LogReader, LogSegments, PartitionLog};
 use crate::leader_epochs::{EpochEndOffset, LeaderEpochs};
@@ -35,6 +35,8 @@ pub struct LogStatus {
     pub uploaded_end: Offset,
     pub cleaned_to: Option<Offset>,
     pub dirty_bytes: u64,
+    /// When the oldest open transaction last appended, or -1 if there is none.
+    pub oldest_txn_append_time: Timestamp,
     pub is_failed: bool,
     pub has_dir: bool,
     pub has_explicit_log_start: bool,
@@ -202,6 +204,7 @@ impl LogStatus {
             has_explicit_log_start: log.has_explicit_log_start(),
             has_compaction_gaps: log.compaction_gaps.is_some(),
             has_derived_producers: log.snapshots.is_derived,
+            oldest_txn_append_time: log.producers.oldest_txn_append_time(),
             has_open_transactions: log.producers.first_undecided_offset().is_some(),
             has_expirable_producers: log.producers.can_expire(),
             has_shrinkable_producers: log.producers.can_shrink(),

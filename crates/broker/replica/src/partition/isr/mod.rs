@@ -51,6 +51,7 @@ pub struct IsrTracker {
     excluded: ArcSwap<BTreeMap<NodeId, BrokerEpoch>>,
     shrinks: AtomicU64,
     expands: AtomicU64,
+    failures: AtomicU64,
 }
 
 impl IsrTracker {
@@ -71,12 +72,18 @@ impl IsrTracker {
             excluded: ArcSwap::default(),
             shrinks: AtomicU64::default(),
             expands: AtomicU64::default(),
+            failures: AtomicU64::default(),
         })
     }
 
-    /// Returns the numbers of ISR shrinks and ISR expansions requested so far.
-    pub(crate) fn changes_counts(&self) -> [u64; 2] {
-        [&self.shrinks, &self.expands].map(|count| count.load(Ordering::Relaxed))
+    /// Returns the numbers of ISR shrinks and ISR expansions requested so far, and of the requests that failed.
+    pub(crate) fn changes_counts(&self) -> [u64; 3] {
+        [&self.shrinks, &self.expands, &self.failures].map(|count| count.load(Ordering::Relaxed))
+    }
+
+    /// Counts an ISR change for which the controller returned an error. [`Self::handle_isr_response`] calls this.
+    pub fn count_failure(&self) {
+        self.failures.fetch_add(1, Ordering::Relaxed);
     }
 
     pub(crate) fn pending_count(&self) -> usize {
@@ -185,6 +192,9 @@ impl IsrTracker {
 
     /// Handles the controller's response to an ISR change. On success, `result` is the resulting partition epoch.
     pub fn handle_isr_response(&self, change: &IsrChange, result: Result<klamm_types::PartitionEpoch, ErrorCode>) {
+        if result.is_err() {
+            self.count_failure();
+        }
         let is_settled = match result {
             // If the partition epoch is unchanged, the controller changed nothing. Otherwise a metadata update will follow.
             Ok(registered) => registered == change.partition_epoch,

@@ -486,6 +486,7 @@ mod tests {
             store: &GroupStore::default(),
             modern: &mut ModernGroups::default(),
             timers: &mut timers,
+            rebalances: &crate::RebalanceCounts::default(),
             effects: &mut effects,
         };
         group.prepare_rebalance(&mut decision, "another member has left");

@@ -112,6 +112,7 @@ impl ClassicGroup {
         }
         self.emit_record(decision.effects);
         self.transition_to(ClassicState::Stable, decision.now);
+        decision.rebalances.count("classic");
         let waiting = self.members.iter().filter(|(_, member)| member.sync.is_some());
         let waiting: Vec<_> = waiting.map(|(id, _)| id.clone()).collect();
         for id in waiting {

@@ -122,6 +122,7 @@ impl Decider<'_> {
         });
         let hash = self.hash_topics(subscriptions.topic_names());
         if has_changed || hash != group.epochs().metadata_hash {
+            self.count_rebalance();
             let group_epoch = self.bump_and_log_group_epoch(hash);
             self.mark_hash_current(group_epoch);
         }

@@ -117,12 +117,17 @@ impl<G: ModernGroup> Decider<'_, G> {
         epoch
     }
 
+    pub(crate) fn count_rebalance(&self) {
+        self.decision.rebalances.count(G::NAME);
+    }
+
     /// Recomputes the metadata hash of `subscriptions`, and bumps the group epoch if the hash changed or `must_bump` is
     /// set. Returns the resulting group epoch.
     pub(crate) fn refresh_metadata_hash(&mut self, must_bump: bool, subscriptions: &Subscriptions) -> i32 {
         let epochs = *self.group.epochs();
         let metadata_hash = self.hash_topics(subscriptions.topic_names());
         let group_epoch = if must_bump || metadata_hash != epochs.metadata_hash {
+            self.count_rebalance();
             self.bump_and_log_group_epoch(metadata_hash)
         } else {
             epochs.group_epoch

@@ -122,6 +122,7 @@ impl Decider<'_> {
         }
         let epoch = epochs.next_group_epoch();
         self.emit(|records| records.group_epoch(epoch, readiness.metadata_hash, &after));
+        self.count_rebalance();
         self.log_event(StreamsEvent::EpochBumped {
             member: member.member_id.clone(),
             epoch,

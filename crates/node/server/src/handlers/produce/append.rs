@@ -129,12 +129,12 @@ fn record_result(
     set_reply(append, broker, acks, result.as_ref());
     if let Some(partition) = &append.partition {
         let error = ErrorCode(append.reply.error_code);
-        broker.metrics.topics.count_produce(partition, error);
-        let appended = result
-            .as_ref()
-            .ok()
-            .map(|appended| appended.info)
-            .filter(|info| !info.is_duplicate);
+        let result = result.as_ref().map(|appended| &appended.info).map_err(|_| error);
+        broker
+            .metrics
+            .topics
+            .count_produce(partition, append.records.len(), result);
+        let appended = result.ok().filter(|info| !info.is_duplicate);
         let counts = Counts {
             requests: 1,
             records_in: appended.map_or(0, |info| (info.last_offset - info.first_offset + 1).unsigned_abs()),

@@ -148,7 +148,10 @@ fn fail(append: &mut PartitionAppend, broker: &Broker, failure: Failure) {
     }
     // The append keeps no partition after a failure, so that later stages skip it.
     if let Some(partition) = append.partition.take() {
-        broker.metrics.topics.count_produce(&partition, failure.code);
+        broker
+            .metrics
+            .topics
+            .count_produce(&partition, append.records.len(), Err(failure.code));
     }
     append.reject(failure);
 }
