@@ -267,6 +267,7 @@ pub(crate) const CASES: &[Case] = &[
         &[FranzGo, JavaClients, Prometheus],
         replication::ordinary_events,
     ),
+    klamm("outage-alerts", &[Prometheus], replication::outage_alerts),
     klamm("power-loss", &[FranzGo], replication::power_loss),
     both("unflushed-tails", &[], replication::unflushed_tails),
     klamm(

@@ -1,17 +1,27 @@
-# Alert rules for Prometheus, based on the metrics of `klamm.metrics.listeners`. They assume one job per cluster, and NodeDown
-# assumes that the job is named klamm. Each rule states the problem (summary) and the remedy (action).
+# Alert rules for Prometheus, based on the metrics of `klamm.metrics.listeners`. They assume one job per cluster. If the job is
+# not named klamm, NodeDown covers only the nodes that have responded in the last day. Each rule states the problem (summary)
+# and the remedy (action).
 groups:
   - name: klamm
     rules:
       - alert: NodeDown
-        expr: up{job="klamm"} == 0
+        expr: up == 0 and on (job, instance) (up{job="klamm"} or last_over_time(klamm_build_info[1d]))
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} is not responding."
           action: Check the last line of the node's log for the reason it exited, fix the cause, and restart the node.
+      # With service discovery, a dead node can leave the targets instead of being down.
+      - alert: NoNodesScraped
+        expr: absent(up{job="klamm"} or klamm_build_info)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Prometheus receives no metrics from any node.
+          action: Start the nodes, and check Prometheus's targets.
+      # The second half covers a cluster in which no controller responds.
       - alert: NoActiveController
-        expr: sum by (job) (kafka_controller_kafkacontroller_activecontrollercount) != 1
+        expr: (sum by (job) (kafka_controller_kafkacontroller_activecontrollercount) or 0 * count by (job) (up{job="klamm"} or klamm_build_info)) != 1
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -139,6 +149,19 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot compact {{ $value }} partitions, so they keep growing."
           action: Find the partition and the reason in the broker's log before the disk is full.
+      - alert: HangingTransactions
+        expr: kafka_server_replicamanager_partitionswithlatetransactionscount > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Hanging transactions block read_committed consumers on {{ $value }} partitions of {{ $labels.instance }}."
+          action: Follow "Hanging transactions" in docs/operating/troubleshooting.md.
+      - alert: MetadataSnapshotsFail
+        expr: delta(kafka_server_brokermetadatametrics_metadata_apply_error_count[2h]) > 0 or delta(kafka_controller_kafkacontroller_metadataerrorcount[2h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} could not write a metadata snapshot, so its metadata log keeps growing."
+          action: Find the reason in the node's log, and check the disk of its metadata log directory.
       - alert: GroupFallsBehind
         expr: max by (job, consumergroup, topic) (kafka_consumergroup_lag_seconds) > 300
         for: 5m

@@ -1,5 +1,5 @@
 """Generates traffic on a cluster that Prometheus scrapes, and checks that these queries return data: those of Klamm's dashboard
-and alerts, the metrics of Strimzi's dashboards, and the telemetry of real clients. compat/src/operations/prometheus.rs sets the environment."""
+and alerts, the metrics of other projects' dashboards, and the telemetry of real clients. compat/src/operations/prometheus.rs sets the environment."""
 
 import json
 import os
@@ -19,28 +19,7 @@ TIMEOUT_SECONDS = 120
 # All requests go to the loopback interface, so ignore any proxy in the environment.
 HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
-# The metrics of the panels and variables of Strimzi's Kafka and KRaft dashboards, except those of the JVM and of Kubernetes.
-STRIMZI_BY_TOPIC = [
-    "kafka_cluster_partition_atminisr",
-    "kafka_cluster_partition_replicascount",
-    "kafka_cluster_partition_underminisr",
-    "kafka_log_log_size",
-    "kafka_server_brokertopicmetrics_bytesin_total",
-    "kafka_server_brokertopicmetrics_bytesout_total",
-    "kafka_server_brokertopicmetrics_failedfetchrequests_total",
-    "kafka_server_brokertopicmetrics_failedproducerequests_total",
-    "kafka_server_brokertopicmetrics_messagesin_total",
-    "kafka_server_brokertopicmetrics_totalfetchrequests_total",
-    "kafka_server_brokertopicmetrics_totalproducerequests_total",
-]
-STRIMZI_BY_ROLE = [
-    "kafka_controller_controllerstats_uncleanleaderelections_total",
-    "kafka_controller_kafkacontroller_activecontrollercount",
-    "kafka_controller_kafkacontroller_offlinepartitionscount",
-    "kafka_server_replicamanager_leadercount",
-    "kafka_server_replicamanager_partitioncount",
-    "kafka_server_replicamanager_underreplicatedpartitions",
-]
+# The metrics of Strimzi's Kafka and KRaft dashboards that both roles have.
 STRIMZI_ON_EVERY_NODE = [
     "kafka_network_socketserver_networkprocessoravgidle_percent",
     "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent",
@@ -101,18 +80,23 @@ def dashboard_queries():
     queries = [target["expr"] for panel in dashboard["panels"] for target in panel["targets"]]
     variables = [variable["query"] for variable in dashboard["templating"]["list"] if variable["type"] == "query"]
     queries += [re.sub(r"label_values\((.*), (\w+)\)", r"count by (\2) (\1)", query) for query in variables]
-    return [query.replace("$job", "klamm").replace("$__rate_interval", "1m") for query in queries]
+    selection = {"$job": "klamm", "$__rate_interval": "1m", "$broker": ".+", "$topic": "orders"}
+    return [re.sub(r"\$\w+", lambda variable: selection[variable[0]], query) for query in queries]
 
 
 def alert_queries():
     """Returns each alert's expression with comparisons that yield 0 or 1, so that it has data even if the alert does not fire."""
     expressions = re.findall(r"^ +expr: (.*)$", (MONITORING / "alerts.yml").read_text(), re.MULTILINE)
-    return [re.sub(r" (==|!=|<|>) ", r" \1 bool ", expression) for expression in expressions]
+    return [re.sub(r" (==|!=|<|>) ", r" \1 bool ", expression.removeprefix("absent")) for expression in expressions]
 
 
-def strimzi_queries():
-    by_topic = [f'{name}{{topic="orders"}}' for name in STRIMZI_BY_TOPIC]
-    return by_topic + STRIMZI_BY_ROLE + [on_every_node(name) for name in STRIMZI_ON_EVERY_NODE]
+def mixin_metrics() -> list[str]:
+    return re.findall(r"- record: (.*)", (MONITORING / "kafka-mixin-rules.yml").read_text())
+
+
+def common_queries() -> list[str]:
+    selectors = re.findall(r"^\w.*", Path(os.environ["COMMON_METRICS"]).read_text(), re.MULTILINE)
+    return selectors + mixin_metrics() + [on_every_node(name) for name in STRIMZI_ON_EVERY_NODE]
 
 
 def on_every_node(selector):
@@ -161,13 +145,13 @@ def main():
             consumer.consume(100, 0.5)
 
         others = [on_every_node(name) for name in ["up == 1", "klamm_log_directory_free_bytes", "kafka_server_plugins_acls_total_count"]]
-        queries = dashboard_queries() + alert_queries() + strimzi_queries() + TELEMETRY + others
+        queries = dashboard_queries() + alert_queries() + common_queries() + TELEMETRY + others
         wait_for_data(queries, generate_traffic)
         check_format()
         consumer.close()
     assert java.returncode == 0
     rules = [rule for group in prometheus("rules")["groups"] for rule in group["rules"]]
-    assert len(rules) == len(alert_queries()) and all(rule["health"] == "ok" for rule in rules), rules
+    assert len(rules) == len(alert_queries() + mixin_metrics()) and all(rule["health"] == "ok" for rule in rules), rules
     assert not has_data('klamm_client_telemetry_dropped_total > 0 or kafka_network_requestmetrics_errors_total{error="INVALID_RECORD"}')
     print(len(queries), "queries returned data")
 

@@ -3,8 +3,7 @@
 //! The load has plain, transactional and compacted topics, and a Kafka Streams application. Reassignments and a deletion follow
 //! the events. A real Prometheus evaluates the alerts.
 
-use std::fs::{self, OpenOptions};
-use std::io::Write;
+use std::fs;
 use std::path::Path;
 use std::process::Command;
 use std::thread;
@@ -12,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use klamm_testkit::run_with_input;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::cluster::{ReplicatedCluster, combined};
 use super::load::{Load, Workload};
@@ -20,8 +19,8 @@ use crate::case::CaseContext;
 use crate::external_tools::{self, JavaClient, klamm};
 use crate::layout;
 use crate::node::Implementation::Klamm;
-use crate::node::{Member, free_ports};
-use crate::operations::prometheus::start_prometheus;
+use crate::node::Member;
+use crate::operations::prometheus::Prometheus;
 use crate::program::Program;
 
 #[derive(Clone, Copy, Debug)]
@@ -52,15 +51,8 @@ fn run(directory: &Path, has_elr: bool, events: usize) -> Result<()> {
             .arguments(&arguments)
             .run_checked()?;
     }
-    let [prometheus_port, metrics_ports @ ..] = free_ports::<4>()?;
-    let targets = metrics_ports.map(|port| format!("127.0.0.1:{port}"));
-    for (node, target) in cluster.nodes.iter_mut().zip(&targets) {
-        let mut properties = OpenOptions::new().append(true).open(node.properties_path())?;
-        writeln!(properties, "\nklamm.metrics.listeners={target}")?;
-        node.stop()?;
-        node.start()?;
-    }
-    let _prometheus = start_prometheus(directory, prometheus_port, &targets)?;
+    let rules = layout::project().join("config/monitoring/alerts.yml");
+    let prometheus = Prometheus::start_for(directory, &mut cluster.nodes, &rules)?;
     for topic in ["count-lines", "count-words"] {
         cluster.create_topic(topic, &[[1, 2, 3], [2, 3, 1], [3, 1, 2]])?;
     }
@@ -90,7 +82,7 @@ fn run(directory: &Path, has_elr: bool, events: usize) -> Result<()> {
     drop(streams);
     remove_one_replica_of_each_partition(&mut cluster)?;
     klamm::tool(&bootstrap, "topics --delete --topic plain").run_checked()?;
-    cluster.wait_for("the cleanup", |cluster| expect_nothing_left(cluster, prometheus_port))?;
+    cluster.wait_for("the cleanup", |cluster| expect_nothing_left(cluster, &prometheus))?;
     klamm::tool(&bootstrap, "status --wait-healthy").run_checked().map(drop)
 }
 
@@ -154,7 +146,7 @@ fn remove_one_replica_of_each_partition(cluster: &mut ReplicatedCluster) -> Resu
 }
 
 /// Only the uncommitted tail of a topic that still has its records may remain, until it expires.
-fn expect_nothing_left(cluster: &ReplicatedCluster, prometheus_port: u16) -> Result<bool> {
+fn expect_nothing_left(cluster: &ReplicatedCluster, prometheus: &Prometheus) -> Result<bool> {
     for node in &cluster.nodes {
         for entry in fs::read_dir(node.log_directory())? {
             let name = entry?.file_name().display().to_string();
@@ -168,9 +160,7 @@ fn expect_nothing_left(cluster: &ReplicatedCluster, prometheus_port: u16) -> Res
             ensure!(!is_left && !is_of_deleted_topic, "node {} has {name}", node.id);
         }
     }
-    let server = format!("http://127.0.0.1:{prometheus_port}");
-    let query = Program::new("promtool", &["query", "instant", "--format=json", &server, "ALERTS"]);
-    let alerts: Vec<Value> = serde_json::from_str(&query.run_checked()?.stdout)?;
+    let alerts = prometheus.query("ALERTS")?;
     for alert in alerts.iter().map(|sample| &sample["metric"]) {
         let name = alert["alertname"].as_str().context("alertname")?;
         let is_allowed = name == UNCLEAN_ELECTION || (alert["alertstate"] == "pending" && SLOW_ALERTS.contains(&name));

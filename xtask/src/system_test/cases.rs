@@ -87,6 +87,7 @@ const SERIAL: &[Case] = &[
     ("hung-disk", DEFAULT, Safety),
     ("hiccups", DEFAULT, Safety),
     ("ordinary-events", DEFAULT, Applications),
+    ("outage-alerts", DEFAULT, Applications),
     ("power-loss", DEFAULT, Safety),
     ("unflushed-tails", DEFAULT, Safety),
     ("network-faults", DEFAULT, Safety),
