@@ -14,6 +14,7 @@ mod console;
 mod container;
 mod dead_letters;
 mod dev_cluster;
+mod dev_fixture;
 mod documentation;
 mod dynamic_listeners;
 mod followers;

@@ -17,15 +17,16 @@ use klamm_types::NodeId;
 
 use crate::dev_bucket::DevBucket;
 use crate::dev_cluster::{self, ClusterPlan};
+use crate::dev_fixture::{self, FixtureOptions, SharedOptions};
 use crate::dev_mirror::{DevMirror, MirrorOptions};
 use crate::dev_ports::{HttpPorts, PortOptions, describe_console, describe_registry};
-use crate::{dev_overrides, server};
+use crate::{dev_member, dev_overrides, server};
 
 #[derive(clap::Args, Debug)]
 pub struct DevOptions {
-    /// The data directory
-    #[arg(long, value_name = "DIR", default_value = "./klamm-data")]
-    data_dir: PathBuf,
+    /// The data directory [default: ./klamm-data]
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
     /// The address for clients; listens on all interfaces if the host is omitted, 0.0.0.0 or [::]
     #[arg(long, value_name = "[HOST]:PORT", default_value = "localhost:9092")]
     listen: String,
@@ -48,6 +49,14 @@ pub struct DevOptions {
     /// The properties file of a node started as part of a multi-node cluster
     #[arg(long, hide = true)]
     member: Option<PathBuf>,
+    #[command(flatten)]
+    fixture: FixtureOptions,
+}
+
+impl DevOptions {
+    fn data_dir(&self) -> &Path {
+        self.data_dir.as_deref().unwrap_or(Path::new("./klamm-data"))
+    }
 }
 
 /// A listen address.
@@ -60,15 +69,28 @@ pub(crate) struct Address {
 
 pub fn run(options: &DevOptions) -> anyhow::Result<()> {
     if let Some(file) = &options.member {
-        return dev_cluster::run_member(file, options.log_to_stdout);
+        return dev_member::run(file, options.log_to_stdout);
     }
+    if !options.fixture.is_enabled {
+        return run_for_user(options);
+    }
+    let shared = SharedOptions {
+        nodes_count: options.nodes,
+        data_dir: options.data_dir.as_deref(),
+        has_registry: !options.ports.no_schema_registry,
+        overrides: &options.overrides,
+    };
+    dev_fixture::run(&options.fixture, &shared)
+}
+
+fn run_for_user(options: &DevOptions) -> anyhow::Result<()> {
     let listen = Address::parse(&options.listen)?;
     let advertised = if listen.is_wildcard() {
         reachable_host()
     } else {
         listen.host.clone()
     };
-    let data_dir = &options.data_dir;
+    let data_dir = options.data_dir();
     let overrides = dev_overrides::read(&options.overrides, options.nodes)?;
     let ports = HttpPorts::choose(&options.ports, listen.port, options.nodes)?;
     let bucket = DevBucket::new(data_dir, options.tiered)?;
@@ -78,7 +100,7 @@ pub fn run(options: &DevOptions) -> anyhow::Result<()> {
     }
     if options.nodes > 1 {
         let plan = ClusterPlan {
-            data_dir: data_dir.clone(),
+            data_dir: data_dir.to_owned(),
             listen,
             advertised,
             ports,
@@ -225,13 +247,8 @@ fn properties(data_dir: &Path, listen: &Address, advertised: &str, ports: &HttpP
         ("controller.listener.names", "CONTROLLER".to_owned()),
         ("controller.quorum.bootstrap.servers", controller.to_string()),
         ("log.dirs", data_dir.display().to_string()),
-        ("offsets.topic.replication.factor", "1".to_owned()),
-        ("transaction.state.log.replication.factor", "1".to_owned()),
-        ("transaction.state.log.min.isr", "1".to_owned()),
-        ("share.coordinator.state.topic.replication.factor", "1".to_owned()),
-        ("share.coordinator.state.topic.min.isr", "1".to_owned()),
     ];
-    let mut properties = development_defaults();
+    let mut properties = development_defaults(1);
     for (key, value) in pairs {
         properties.set(key, value);
     }
@@ -240,9 +257,19 @@ fn properties(data_dir: &Path, listen: &Address, advertised: &str, ports: &HttpP
 }
 
 /// Returns the properties that all development nodes share. They disable the initial rebalance delay and enable topology
-/// descriptions for the tools.
-pub(crate) fn development_defaults() -> Properties {
+/// descriptions for the tools. With three or more nodes, replicated data survives the loss of one.
+pub(crate) fn development_defaults(nodes_count: usize) -> Properties {
     let mut properties = Properties::default();
+    let factor = nodes_count.min(REPLICATION_FACTOR_MAX).to_string();
+    let min_isr = if nodes_count < REPLICATION_FACTOR_MAX { "1" } else { "2" };
+    if nodes_count > 1 {
+        properties.set("default.replication.factor", &factor);
+    }
+    properties.set("offsets.topic.replication.factor", &factor);
+    properties.set("transaction.state.log.replication.factor", &factor);
+    properties.set("transaction.state.log.min.isr", min_isr);
+    properties.set("share.coordinator.state.topic.replication.factor", &factor);
+    properties.set("share.coordinator.state.topic.min.isr", min_isr);
     properties.set("group.initial.rebalance.delay.ms", "0");
     properties.set(
         "group.streams.topology.description.plugin.class",
@@ -317,7 +344,7 @@ fn format_banner(klamm: &str, server: &str, node: &Node, data_dir: &Path, log: O
 /// port, or on the controller port, which does not appear on the command line.
 fn explain_start_error(error: anyhow::Error, options: &DevOptions, listen: &Address) -> anyhow::Error {
     if is_locked(&error) {
-        let data = options.data_dir.display();
+        let data = options.data_dir().display();
         return anyhow!(
             "a node is already running with the data in {data}. To start a second node, use --data-dir DIR --listen \
              localhost:PORT"
@@ -335,6 +362,9 @@ fn explain_start_error(error: anyhow::Error, options: &DevOptions, listen: &Addr
          must also be free."
     )
 }
+
+/// Kafka's default replication factor for internal topics.
+const REPLICATION_FACTOR_MAX: usize = 3;
 
 #[cfg(test)]
 mod tests {

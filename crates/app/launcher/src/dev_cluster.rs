@@ -4,20 +4,18 @@
 //! Each node has a properties file next to its data, with which `klamm server` can restart it.
 
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::Arc;
+use std::process::{Child, ExitStatus};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
 use klamm_config::{NodeConfig, Properties};
 use klamm_io::{ConnectOptions, Io, Net, OsRandom, Random, RealDisk, block_on, time};
 use klamm_log::MetaProperties;
-use klamm_logging as logging;
-use klamm_node::Node;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::dev::{Address, development_defaults, display_program_name, format_examples, is_in_use, shell_quote};
 use crate::dev_bucket::DevBucket;
+use crate::dev_member::{self, CONSOLE, REGISTRY, SIGTERM_REPEAT_INTERVAL};
 use crate::dev_mirror::DevMirror;
 use crate::dev_ports::{HttpPorts, describe_console, describe_registry};
 use crate::server;
@@ -76,35 +74,11 @@ pub(crate) fn run(plan: &ClusterPlan, to_stdout: bool) -> anyhow::Result<()> {
                 biased;
                 () = wait_for_exit(&mut members) => break,
                 () = signals.recv() => {}
-                // Repeat SIGTERM: without a quorum, the last nodes wait for a controlled shutdown until they get another
-                // signal.
                 () = time::sleep(SIGTERM_REPEAT_INTERVAL) => {}
             }
         }
         outcome
     })?
-}
-
-/// Runs one node of a cluster. The node exits when its parent process exits.
-pub(crate) fn run_member(file: &Path, to_stdout: bool) -> anyhow::Result<()> {
-    // Use SIGKILL, because a graceful stop would wait for a quorum that is also exiting. The next start recovers the logs.
-    klamm_io::platform::kill_on_parent_exit()?;
-    let properties = Properties::parse(&std::fs::read(file)?)?;
-    let config = NodeConfig::from_properties(&properties, &[])?;
-    let log = Path::new(&config.metadata_log_dir()).join("klamm.log");
-    logging::start_dev((!to_stdout).then_some(&log))?;
-    server::log_settings(&config, &[]);
-    let on_started = |node: &Node| {
-        // The console's file is written last, because the parent process waits for it.
-        for (extension, urls) in [
-            (REGISTRY_FILE_EXTENSION, node.registry_urls()),
-            (CONSOLE_FILE_EXTENSION, node.console_urls()),
-        ] {
-            // Ignore a write error. Without the file the startup banner omits the URL, but the node still serves clients.
-            let _ = std::fs::write(file.with_extension(extension), urls.join(" ") + "\n");
-        }
-    };
-    server::serve(Arc::new(config), on_started).map_err(server::explain_port_in_use)
 }
 
 impl ClusterPlan {
@@ -221,16 +195,13 @@ impl ClusterPlan {
         }
     }
 
-    /// Returns the properties of a combined broker and controller. With three or more nodes, replicated data survives
-    /// the loss of one.
+    /// Returns the properties of a combined broker and controller.
     fn properties(&self, id: u16) -> anyhow::Result<Properties> {
         let dir = std::path::absolute(self.node_dir(id))?;
         let voter = |id| format!("{id}@{}", self.controller(id));
         let voters: Vec<String> = (1..=self.count).map(voter).collect();
         let listen = self.client_address(id);
         let controller = self.controller(id);
-        let factor = self.count.min(REPLICATION_FACTOR_MAX).to_string();
-        let min_isr = if self.count < REPLICATION_FACTOR_MAX { "1" } else { "2" };
         let pairs = [
             ("process.roles", "broker,controller".to_owned()),
             ("node.id", id.to_string()),
@@ -239,14 +210,8 @@ impl ClusterPlan {
             ("controller.listener.names", "CONTROLLER".to_owned()),
             ("controller.quorum.voters", voters.join(",")),
             ("log.dirs", dir.display().to_string()),
-            ("default.replication.factor", factor.clone()),
-            ("offsets.topic.replication.factor", factor.clone()),
-            ("transaction.state.log.replication.factor", factor.clone()),
-            ("transaction.state.log.min.isr", min_isr.to_owned()),
-            ("share.coordinator.state.topic.replication.factor", factor),
-            ("share.coordinator.state.topic.min.isr", min_isr.to_owned()),
         ];
-        let mut properties = development_defaults();
+        let mut properties = development_defaults(self.count.into());
         for (key, value) in pairs {
             properties.set(key, value);
         }
@@ -257,19 +222,7 @@ impl ClusterPlan {
     }
 
     fn spawn_member(&self, id: u16, to_stdout: bool) -> anyhow::Result<Member> {
-        // Remove the URLs of an earlier run, if any.
-        for extension in [CONSOLE_FILE_EXTENSION, REGISTRY_FILE_EXTENSION] {
-            let _ = std::fs::remove_file(self.properties_file(id).with_extension(extension));
-        }
-        let mut command = Command::new(std::env::current_exe()?);
-        command
-            .arg("dev")
-            .arg("--member")
-            .arg(self.properties_file(id))
-            .stdin(Stdio::null());
-        if to_stdout {
-            command.arg("--log-to-stdout");
-        }
+        let mut command = dev_member::prepare_command(&self.properties_file(id), to_stdout)?;
         let process = command.spawn().with_context(|| format!("cannot start node {id}"))?;
         Ok(Member {
             id,
@@ -291,7 +244,7 @@ impl ClusterPlan {
             }
         }
         let consoles_written = async {
-            while self.urls(CONSOLE_FILE_EXTENSION).len() < usize::from(self.count) {
+            while !(1..=self.count).all(|id| dev_member::has_started(&self.properties_file(id))) {
                 time::sleep(POLL_INTERVAL).await;
             }
         };
@@ -301,13 +254,7 @@ impl ClusterPlan {
 
     /// Returns the URLs that the nodes have written to their files with this extension.
     fn urls(&self, extension: &str) -> Vec<String> {
-        let read = |id| {
-            let contents = std::fs::read_to_string(self.properties_file(id).with_extension(extension)).ok()?;
-            contents
-                .strip_suffix('\n')
-                .filter(|url| !url.is_empty())
-                .map(str::to_owned)
-        };
+        let read = |id| dev_member::read_urls(&self.properties_file(id), extension);
         (1..=self.count).filter_map(read).collect()
     }
 
@@ -348,11 +295,8 @@ impl ClusterPlan {
             )
         };
         let nodes: String = members.iter().map(node).collect();
-        let consoles = describe_console(
-            "Each node's console shows the whole cluster",
-            &self.urls(CONSOLE_FILE_EXTENSION),
-        );
-        let registry = describe_registry(&self.urls(REGISTRY_FILE_EXTENSION));
+        let consoles = describe_console("Each node's console shows the whole cluster", &self.urls(CONSOLE));
+        let registry = describe_registry(&self.urls(REGISTRY));
         let failover_hint = match members {
             // In a two-node cluster, a single node is not a majority of the voters.
             [] | [_] | [_, _] => "A two-node cluster needs both nodes; use three to test a failover.".to_owned(),
@@ -428,12 +372,5 @@ pub(crate) fn count_formatted_members(data_dir: &Path) -> anyhow::Result<u16> {
     Ok(count)
 }
 
-/// Kafka's default replication factor for internal topics.
-const REPLICATION_FACTOR_MAX: u16 = 3;
-/// The extension of the file in which a node stores its console URL, next to its properties file. The file is needed
-/// because a node may choose its own console port.
-const CONSOLE_FILE_EXTENSION: &str = "console";
-const REGISTRY_FILE_EXTENSION: &str = "registry";
 const CONSOLE_WAIT_MAX: Duration = Duration::from_secs(10);
-const SIGTERM_REPEAT_INTERVAL: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -43,21 +43,33 @@ pub(crate) fn read(overrides: &[(String, String)], nodes_count: u16) -> anyhow::
         }
         properties.set(key, value);
     }
-    if properties
-        .get("authorizer.class.name")
-        .is_some_and(|class| !class.trim().is_empty())
-    {
+    if has_authorizer(&properties) {
         add_authorizer_defaults(&mut properties);
     }
     Ok(properties)
 }
 
+/// Makes the anonymous user a super user if an authorizer would otherwise deny the node's own requests to its controller.
+/// Returns whether it did.
+pub(crate) fn permit_own_requests(properties: &mut Properties) -> bool {
+    let is_needed = has_authorizer(properties)
+        && !properties.contains("super.users")
+        && !properties.contains("allow.everyone.if.no.acl.found");
+    if is_needed {
+        properties.set("super.users", "User:ANONYMOUS");
+    }
+    is_needed
+}
+
+fn has_authorizer(properties: &Properties) -> bool {
+    let class = properties.get("authorizer.class.name");
+    class.is_some_and(|class| !class.trim().is_empty())
+}
+
 /// Adds the settings without which a node with an authorizer does not start.
 fn add_authorizer_defaults(properties: &mut Properties) {
-    // The authorizer would deny the node's own requests to its controller, which are anonymous.
-    if !properties.contains("super.users") && !properties.contains("allow.everyone.if.no.acl.found") {
+    if permit_own_requests(properties) {
         eprintln!("Using super.users=User:ANONYMOUS, so ACLs do not restrict clients that do not authenticate.");
-        properties.set("super.users", "User:ANONYMOUS");
     }
     if !properties
         .iter()
@@ -69,7 +81,7 @@ fn add_authorizer_defaults(properties: &mut Properties) {
 }
 
 /// Returns the reason why a key cannot be set, with the remedy.
-fn find_obstacle(key: &str, nodes_count: u16) -> Option<String> {
+pub(crate) fn find_obstacle(key: &str, nodes_count: u16) -> Option<String> {
     if let Some(intended) = correct_spelling(key) {
         return Some(format!("it is not a broker setting. Did you mean {intended}?"));
     }

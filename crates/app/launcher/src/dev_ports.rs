@@ -18,7 +18,7 @@ pub(crate) struct PortOptions {
     schema_registry_port: Option<u16>,
     /// Do not serve the schema registry
     #[arg(long, conflicts_with = "schema_registry_port")]
-    no_schema_registry: bool,
+    pub(crate) no_schema_registry: bool,
 }
 
 /// The ports of each node, in the order of their IDs. A node without an entry takes any free port.

@@ -7,6 +7,8 @@ pub mod container;
 pub mod dev;
 mod dev_bucket;
 mod dev_cluster;
+mod dev_fixture;
+mod dev_member;
 mod dev_mirror;
 mod dev_overrides;
 mod dev_ports;
