@@ -12,7 +12,7 @@ _LOG_LINES_MAX = 100
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    config.addinivalue_line("markers", "klamm(config): broker properties for the fixture klamm_broker")
+    config.addinivalue_line("markers", "klamm(config, nodes, topics): options of the fixture klamm_broker")
 
 
 @pytest.fixture(scope="session")
@@ -25,10 +25,13 @@ def klamm_config() -> Mapping[str, object]:
 def klamm_broker(request: pytest.FixtureRequest, klamm_config: Mapping[str, object]) -> Iterator[Broker]:
     """A new, empty Kafka broker for one test. Connect to its `bootstrap_servers` and `schema_registry_url`."""
     config = dict(klamm_config)
+    options: dict[str, Any] = {}
     # Apply the marker that is closest to the test last, so that it overrides those of the class and the module.
     for marker in reversed(list(request.node.iter_markers("klamm"))):
-        config.update(_marker_config(*marker.args, **marker.kwargs))
-    with Broker(config) as broker:
+        marker_config, marker_options = _split_marker(*marker.args, **marker.kwargs)
+        config.update(marker_config)
+        options.update(marker_options)
+    with Broker(config, **options) as broker:
         yield broker
 
 
@@ -51,6 +54,8 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any]:
             report.sections.append((f"Captured log of {name}", "\n".join(lines)))
 
 
-def _marker_config(config: Mapping[str, object]) -> Mapping[str, object]:
-    """Binds the arguments of a marker, so that a misspelled argument raises `TypeError`."""
-    return config
+def _split_marker(
+    config: Mapping[str, object] | None = None, **options: object
+) -> tuple[Mapping[str, object], Mapping[str, object]]:
+    """Separates the properties from the other arguments of `Broker`, which rejects a misspelled one."""
+    return config or {}, options

@@ -1,5 +1,6 @@
 """Tests the installed package `klamm`. Run them with `pytest -p pytester`."""
 
+import contextlib
 import json
 import os
 import socket
@@ -38,6 +39,29 @@ def test_a_broker_keeps_its_port_and_records_across_restarts(klamm_broker: Broke
         assert read(klamm_broker) == "größe\n"
     with pytest.raises(KlammError, match="already running"):
         klamm_broker.start()
+
+
+@pytest.mark.klamm(nodes=3, topics=["events"])
+def test_three_nodes_survive_the_loss_of_one(klamm_broker: Broker) -> None:
+    klamm_broker.kill(1)
+    assert klamm_broker.is_running and not is_listening(klamm_broker.port)
+    klamm_broker.run_tool("console-producer", "--topic=events", input="kept\n")
+    klamm_broker.start(1)
+    klamm_broker.stop(2)
+    assert read(klamm_broker) == "kept\n"
+
+
+def test_a_changed_configuration_applies_at_the_next_start() -> None:
+    with contextlib.closing(Broker({"num.partitions": "many"})) as broker:
+        assert not is_listening(broker.port)
+        with pytest.raises(KlammError, match="Invalid value many"):
+            broker.start()
+        broker.config["num.partitions"] = 4
+        broker.config["advertised.listeners"] = f"PLAINTEXT://localhost:{broker.port}"
+        broker.start()
+        broker.run_tool("topics", "--create", "--topic=events")
+        assert "PartitionCount: 4" in broker.run_tool("topics", "--describe")
+        assert f"localhost:{broker.port}" in broker.run_tool("broker-api-versions")
 
 
 def test_brokers_are_independent(klamm_broker: Broker, klamm_session_broker: Broker) -> None:
@@ -81,7 +105,7 @@ def test_only_a_temporary_data_directory_is_removed(tmp_path: Path) -> None:
 
 
 def test_a_data_directory_with_a_comma_is_rejected(tmp_path: Path) -> None:
-    with pytest.raises(ValueError, match="one,two contains a comma"):
+    with pytest.raises(KlammError, match="one,two contains a comma"):
         Broker(data_dir=tmp_path / "one,two")
 
 
@@ -103,12 +127,12 @@ def test_variables_of_the_application_do_not_affect_the_broker(monkeypatch: pyte
         Broker()
 
 
-def test_the_broker_ends_when_python_is_killed(tmp_path: Path) -> None:
+def test_a_killed_python_process_leaves_no_broker_or_file(tmp_path: Path) -> None:
     script = "import klamm, os; b = klamm.Broker(); b.start(); print(b.port, flush=True); os.kill(os.getpid(), 9)"
     environment = {**os.environ, "TMPDIR": str(tmp_path)}
     result = subprocess.run([sys.executable, "-c", script], stdout=subprocess.PIPE, env=environment, check=False)
     deadline = time.monotonic() + 30
-    while is_listening(int(result.stdout)):
+    while is_listening(int(result.stdout)) or any(tmp_path.iterdir()):
         assert time.monotonic() < deadline
         time.sleep(0.01)
 
