@@ -19,6 +19,18 @@ pub(crate) fn install_python_packages(name: &str, packages: &[&str]) -> Result<P
     Ok(home)
 }
 
+/// Installs npm packages into the directory `name` without running their scripts, and returns it.
+pub(crate) fn install_npm_packages(name: &str, packages: &[&str]) -> Result<PathBuf> {
+    require("npm", "npm")?;
+    let home = target().join("tools").join(name);
+    install_once(&home, packages, || {
+        let mut npm = command::new("npm");
+        npm.args(["install", "--silent", "--ignore-scripts", "--prefix"]);
+        command::execute(npm.arg(&home).args(packages))
+    })?;
+    Ok(home)
+}
+
 /// Installs packages from conda-forge into the environment `name`, and returns its directory.
 pub(crate) fn install_conda_packages(name: &str, packages: &[&str]) -> Result<PathBuf> {
     let home = target().join("tools").join(name);

@@ -1,6 +1,6 @@
 //! Assembles the release tree, which is laid out like Apache Kafka's distribution, and packs it as the archive.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
@@ -51,5 +51,11 @@ impl ReleaseTree {
             archive,
             dependencies,
         })
+    }
+
+    /// Copies the binary to `directory`, with the notices that must accompany it.
+    pub(super) fn copy_binary(&self, directory: &Path) -> Result<()> {
+        let names = ["bin/klamm", "LICENSE", THIRD_PARTY_LICENSES, SBOM];
+        (names.iter()).try_for_each(|name| files::copy(&self.path.join(name), &directory.join(name)))
     }
 }

@@ -37,6 +37,14 @@ impl Architecture {
         }
     }
 
+    /// Returns the name that Node.js uses.
+    pub(super) fn node_name(self) -> &'static str {
+        match self {
+            Self::X86_64 => "x64",
+            Self::Aarch64 => "arm64",
+        }
+    }
+
     pub(super) fn rust_target(self) -> String {
         format!("{}-unknown-linux-gnu", self.name())
     }

@@ -8,9 +8,12 @@ mod binary;
 mod debian;
 mod dependencies;
 mod files;
+mod go;
 mod image;
 mod licenses;
 mod manual;
+mod maven;
+mod npm;
 mod packages;
 mod sbom;
 mod toolchain;
@@ -26,6 +29,7 @@ use self::archive::ReleaseTree;
 pub(crate) use self::binary::Architecture;
 use self::binary::Binary;
 pub(crate) use self::image::native_name as image_name;
+pub(crate) use self::npm::declare_types;
 pub(crate) use self::packages::{Packages, hash_packages, packaged_architectures};
 pub(crate) use self::toolchain::Toolchain;
 use crate::steps::Steps;
@@ -54,6 +58,11 @@ enum Package {
     Archive,
     Deb,
     Wheel,
+    /// The JUnit extension and the jar of the binary
+    Maven,
+    /// The module for Node.js and the package of the binary
+    Npm,
+    Go,
     Image,
     /// The Helm chart and the Strimzi layer
     Kubernetes,
@@ -102,6 +111,15 @@ fn run_steps(steps: &mut Steps, options: &Options) -> Result<()> {
     if is_selected(Package::Kubernetes) {
         steps.require("Helm chart and Strimzi layer", || package_kubernetes(&release))?;
     }
+    if is_selected(Package::Maven) {
+        steps.require("JUnit extension", || maven::build_extension(&release))?;
+    }
+    if is_selected(Package::Npm) {
+        steps.require("npm module", || npm::build_module(&release))?;
+    }
+    if is_selected(Package::Go) {
+        steps.require("Go module", || go::build(&release))?;
+    }
     for binary in obtain_binaries(steps, options, &release)? {
         let step = |name: &str| format!("{name} for {}", binary.architecture.name());
         let tree = steps.require(&step("archive"), || ReleaseTree::build(&release, &binary))?;
@@ -110,6 +128,12 @@ fn run_steps(steps: &mut Steps, options: &Options) -> Result<()> {
         }
         if is_selected(Package::Wheel) {
             steps.require(&step("wheel"), || wheel::build(&release, &binary, &tree))?;
+        }
+        if is_selected(Package::Maven) {
+            steps.require(&step("jar"), || maven::build_binary(&release, &binary, &tree))?;
+        }
+        if is_selected(Package::Npm) {
+            steps.require(&step("npm package"), || npm::build_binary(&release, &binary, &tree))?;
         }
         if is_selected(Package::Image) {
             steps.require(&step("image"), || image::build(&release, &binary, &tree))?;

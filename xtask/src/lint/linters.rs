@@ -5,8 +5,8 @@ use std::fs;
 
 use anyhow::Result;
 
-use crate::programs::{install_once, install_python_packages, require};
-use crate::{command, compat, target};
+use crate::programs::{install_npm_packages, install_python_packages, require};
+use crate::{command, compat, dist, target};
 
 const PYTHON_PACKAGES: [&str; 2] = ["ruff==0.17.9", "mypy==2.5.0"];
 const NPM_PACKAGES: [&str; 3] = ["eslint@10.17.0", "@eslint/js@10.0.1", "globals@17.16.0"];
@@ -49,18 +49,14 @@ pub(super) fn python(paths: &[&str]) -> Result<()> {
     Ok(())
 }
 
+/// Lints JavaScript files, and checks the types of the npm module.
 pub(super) fn javascript(paths: &[&str]) -> Result<()> {
-    require("npm", "npm")?;
-    let home = target().join("tools/eslint");
-    install_once(&home, &NPM_PACKAGES, || {
-        let mut npm = command::new("npm");
-        npm.args(["install", "--silent", "--ignore-scripts", "--prefix"]);
-        command::execute(npm.arg(&home).args(NPM_PACKAGES))
-    })?;
+    let home = install_npm_packages("eslint", &NPM_PACKAGES)?;
     let config = home.join("eslint.config.cjs");
     fs::write(&config, ESLINT_CONFIG)?;
     let mut eslint = command::new(home.join("node_modules/.bin/eslint"));
-    command::execute(eslint.args(["--max-warnings=0", "--config"]).arg(config).args(paths))
+    command::execute(eslint.args(["--max-warnings=0", "--config"]).arg(config).args(paths))?;
+    dist::declare_types(&target().join("tools/typescript/declarations"))
 }
 
 /// Lints Java files by compiling them against the jars of Apache Kafka and Kafka Streams. The compatibility tests install
@@ -73,6 +69,12 @@ pub(super) fn java(paths: &[&str]) -> Result<()> {
     paths.retain(|path| !path.starts_with("compat/kafka-suite/"));
     // The package tests compile their client with the same options, against the jars of Testcontainers.
     paths.retain(|path| !path.starts_with("packaging/tests/"));
+    // The JUnit extension and its tests have the same options in their POM.
+    paths.retain(|path| !path.starts_with("packaging/java/"));
+    command::run(
+        "mvn",
+        &["--quiet", "--batch-mode", "--file=packaging/java", "test-compile"],
+    )?;
     let kafka = target().join("compat/apache-kafka");
     let class_path = std::env::join_paths([kafka.join("libs/*"), kafka.join("clients/libs/*")])?;
     for directory in directories(&paths) {
