@@ -90,7 +90,7 @@ case ${KLAMM_TEST_STAGE:-} in
     mount -t tmpfs tmpfs /run
     ip link set lo up
     # This shell stays the first process of the namespace, and reaps the orphaned ones.
-    pytest -p no:cacheprovider --rootdir "$here" -ra "$@" "$here"
+    pytest -p no:cacheprovider --rootdir "$here" --ignore "$here/test_projects.py" -ra "$@" "$here"
     exit
     ;;
 esac

@@ -11,15 +11,15 @@ from harness import (
     documented_commands,
 )
 
-PAGE = "docs/operating/python-tests.md"
+PAGE = "docs/operating/testing.md"
 
 
 def test_the_documented_installation_runs_the_tests(clean_root: Container) -> None:
     blocks = re.findall(r"```python\n(.*?)```", (ROOT / PAGE).read_text(), re.DOTALL)
     clean_root.shell(f"cat >test_orders.py <<'END'\n{''.join(blocks)}END", user="tester")
     start = time.monotonic()
-    output = clean_root.shell("\n".join(documented_commands(PAGE, "Installing")), user="tester").stdout
-    assert f"{len(blocks)} passed" in output
+    output = clean_root.shell("\n".join(documented_commands(PAGE, "Python")), user="tester").stdout
+    assert "2 passed" in output
     assert time.monotonic() - start < INSTALLATION_SECONDS_MAX
 
     clean_root.copy(ROOT / "config", "/home/tester/config")

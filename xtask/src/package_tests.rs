@@ -1,6 +1,8 @@
 //! Installs the packages in `target/dist` in containers and tests them with real clients. The tests are in `packaging/tests`.
+//! Those in `packaging/tests/test_projects.py` install the packages for Java, Node.js and Go in new projects, without containers.
 
 use std::path::PathBuf;
+use std::process::Command;
 
 use anyhow::{Result, ensure};
 
@@ -32,13 +34,21 @@ const PYTHON_PACKAGES: [&str; 4] = [
     "cyclonedx-python-lib[json-validation]==11.14.0",
 ];
 
+/// The expression that selects only the tests of new projects.
+const PROJECTS: &str = "projects";
+
 /// Runs the tests that match the pytest expression, or all tests if it is empty.
 pub(crate) fn run_steps(steps: &mut Steps, expression: &str) -> Result<()> {
-    let packages = dist::directory();
     ensure!(
-        packages.join("SHA256SUMS").exists(),
+        dist::directory().join("SHA256SUMS").exists(),
         "there are no packages; run `cargo xtask dist`"
     );
+    if expression.is_empty() || expression == PROJECTS {
+        steps.attempt("new projects for Java, Node.js and Go", test_projects);
+    }
+    if expression == PROJECTS {
+        return Ok(());
+    }
     ensure!(
         command::output("id", &["-u"])?.trim() == "0",
         "the package tests need root, to create namespaces and containers"
@@ -62,10 +72,7 @@ pub(crate) fn run_steps(steps: &mut Steps, expression: &str) -> Result<()> {
         }
         Ok(())
     })?;
-    tests
-        .env("KLAMM_PACKAGES", &packages)
-        .env("KLAMM_VERSION", env!("CARGO_PKG_VERSION"));
-    tests.env("KLAMM_TEST_HOME", target().join("tools/package-tests"));
+    describe_packages(&mut tests);
     steps.attempt("package tests", || command::execute(tests.args(["-k", expression])));
     for architecture in packaged_architectures().filter(|architecture| !architecture.is_native()) {
         if expression.is_empty() || expression == architecture.name() {
@@ -74,6 +81,23 @@ pub(crate) fn run_steps(steps: &mut Steps, expression: &str) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// These tests run outside the network namespace of the others, because the projects download their dependencies.
+fn test_projects() -> Result<()> {
+    for (program, package) in [("go", "golang-go"), ("mvn", "maven"), ("npm", "npm")] {
+        programs::require(program, package)?;
+    }
+    let python = programs::install_python_packages("pytest", &PYTHON_PACKAGES)?;
+    let mut pytest = command::new(python.join("bin/pytest"));
+    describe_packages(pytest.env("PYTHONDONTWRITEBYTECODE", "1"));
+    command::execute(pytest.args(["-p", "no:cacheprovider", "-raP", "packaging/tests/test_projects.py"]))
+}
+
+fn describe_packages(tests: &mut Command) {
+    tests.env("KLAMM_PACKAGES", dist::directory());
+    tests.env("KLAMM_VERSION", env!("CARGO_PKG_VERSION"));
+    tests.env("KLAMM_TEST_HOME", target().join("tools/package-tests"));
 }
 
 /// Installs the programs that the tests run, and returns the directories of the tests' `PATH`.
