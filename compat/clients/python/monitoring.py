@@ -125,7 +125,7 @@ def check_format():
 
 
 def main():
-    subprocess.run(["promtool", "test", "rules", os.path.join(os.path.dirname(__file__), "service-alerts.test.yml")], check=True)
+    subprocess.run(["promtool", "test", "rules", *Path(__file__).parent.glob("*alerts.test.yml")], check=True)
     subscription = ["--entity-type", "client-metrics", "--entity-name", "all", "--add-config", "metrics=*,interval.ms=500"]
     klamm("configs", "--alter", *subscription)
     create = ["--create", "--topic", "orders", "--partitions", "2", "--replication-factor", "2"]
