@@ -150,6 +150,16 @@ macro_rules! metrics {
 }
 
 metrics! {
+    USER_REQUESTS "klamm_user_requests_total" None, "Number of requests of a user, without the fetches of followers";
+    USER_ERRORS "klamm_user_errors_total" None, "Number of errors in the responses to a user";
+    USER_THROTTLED "klamm_user_throttled_seconds_total" None, "Seconds for which the connections of a user were throttled";
+    USER_RECORDS_IN "klamm_user_produced_records_total" None, "Number of records that a user has produced to a topic";
+    USER_BYTES_IN "klamm_user_produced_bytes_total" None, "Bytes of records that a user has produced to a topic";
+    USER_BYTES_OUT "klamm_user_consumed_bytes_total" None, "Bytes of records that a user has fetched from a topic";
+    USAGE_ROWS "klamm_usage_rows" None, "Number of clients, and of their topics, in the table of usage";
+    USAGE_ROWS_MAX "klamm_usage_rows_max" None, "Maximum number of rows in the table of usage; at the limit, the lighter half is summed up";
+    SLOW_REQUESTS "klamm_slow_requests_total" None,
+        "Number of requests that took longer than klamm.slow.request.ms, whether they were logged or not";
     REQUESTS "kafka_network_requestmetrics_requests_total"
         Some("kafka.network:type=RequestMetrics,name=RequestsPerSec"),
         "Number of requests, completed or in progress, by API and version";

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_config::{NodeConfig, keys};
-use klamm_io::metrics::{Counter, Metric};
+use klamm_io::metrics::Counter;
 use klamm_io::{Io, LogRateLimiter, Monotonic};
 use klamm_protocol::ApiKey;
 use parking_lot::Mutex;
@@ -32,7 +32,7 @@ impl SlowRequestLog {
         Arc::new(Self {
             threshold: config.duration(keys::KLAMM_SLOW_REQUEST_MS),
             limiters: Mutex::default(),
-            count: io.metrics.counter(&SLOW_REQUESTS, Vec::new()),
+            count: io.metrics.counter(&crate::metrics::SLOW_REQUESTS, Vec::new()),
         })
     }
 
@@ -78,9 +78,3 @@ impl SlowRequestLog {
         );
     }
 }
-
-static SLOW_REQUESTS: Metric = Metric {
-    name: "klamm_slow_requests_total",
-    mbean: None,
-    help: "Number of requests that took longer than klamm.slow.request.ms, whether they were logged or not",
-};

@@ -21,6 +21,7 @@ pub(crate) use self::connection::ConnectionUsage;
 use self::connection::PendingUsage;
 pub(crate) use self::counts::Counts;
 use self::table::{PERIOD, UsageTable};
+use crate::metrics;
 use crate::request::ConnectionId;
 
 pub(crate) struct UsageMeter {
@@ -96,7 +97,7 @@ impl Collect for UsageMeter {
             (table.users.clone(), table.client_rows())
         };
         users.collect(&self.metadata.load().image.topics, samples);
-        samples.push(Sample::count(&user_metrics::ROWS, Vec::new(), rows));
-        samples.push(Sample::count(&user_metrics::ROWS_MAX, Vec::new(), table::ROWS_MAX));
+        samples.push(Sample::count(&metrics::USAGE_ROWS, Vec::new(), rows));
+        samples.push(Sample::count(&metrics::USAGE_ROWS_MAX, Vec::new(), table::ROWS_MAX));
     }
 }

@@ -3,11 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use klamm_io::metrics::{Metric, Sample};
+use klamm_io::metrics::Sample;
 use klamm_metadata::TopicsImage;
 use klamm_types::Uuid;
 
 use super::Counts;
+use crate::metrics;
 
 #[derive(Clone, Default)]
 pub(super) struct UserCounters {
@@ -64,62 +65,28 @@ impl UserCounters {
         for (user, series) in &self.users {
             let labels = vec![("user", user.clone())];
             samples.extend([
-                Sample::counter(&REQUESTS, labels.clone(), series.total.requests),
-                Sample::counter(&ERRORS, labels.clone(), series.total.errors),
-                Sample::float_counter(&THROTTLED, labels, series.total.throttle_ms as f64 / 1000.0),
+                Sample::counter(&metrics::USER_REQUESTS, labels.clone(), series.total.requests),
+                Sample::counter(&metrics::USER_ERRORS, labels.clone(), series.total.errors),
+                Sample::float_counter(
+                    &metrics::USER_THROTTLED,
+                    labels,
+                    series.total.throttle_ms as f64 / 1000.0,
+                ),
             ]);
             for (topic, (counts, _)) in &series.topics {
                 let name = topic.map_or(Some(OTHER), |id| topics.get(id).map(|topic| topic.name.as_str()));
                 let Some(name) = name else { continue };
                 let labels = vec![("user", user.clone()), ("topic", name.to_owned())];
                 let values = [
-                    (&RECORDS_IN, counts.records_in),
-                    (&BYTES_IN, counts.bytes_in),
-                    (&BYTES_OUT, counts.bytes_out),
+                    (&metrics::USER_RECORDS_IN, counts.records_in),
+                    (&metrics::USER_BYTES_IN, counts.bytes_in),
+                    (&metrics::USER_BYTES_OUT, counts.bytes_out),
                 ];
                 samples.extend(values.map(|(metric, value)| Sample::counter(metric, labels.clone(), value)));
             }
         }
     }
 }
-
-const fn metric(name: &'static str, help: &'static str) -> Metric {
-    Metric {
-        name,
-        mbean: None,
-        help,
-    }
-}
-
-static REQUESTS: Metric = metric(
-    "klamm_user_requests_total",
-    "Number of requests of a user, without those of followers",
-);
-static ERRORS: Metric = metric("klamm_user_errors_total", "Number of errors in the responses to a user");
-static THROTTLED: Metric = metric(
-    "klamm_user_throttled_seconds_total",
-    "Seconds for which the connections of a user were throttled",
-);
-static RECORDS_IN: Metric = metric(
-    "klamm_user_produced_records_total",
-    "Number of records that a user has produced to a topic",
-);
-static BYTES_IN: Metric = metric(
-    "klamm_user_produced_bytes_total",
-    "Bytes of records that a user has produced to a topic",
-);
-static BYTES_OUT: Metric = metric(
-    "klamm_user_consumed_bytes_total",
-    "Bytes of records that a user has fetched from a topic",
-);
-pub(super) static ROWS: Metric = metric(
-    "klamm_usage_rows",
-    "Number of clients, and of their topics, in the table of usage",
-);
-pub(super) static ROWS_MAX: Metric = metric(
-    "klamm_usage_rows_max",
-    "Maximum number of rows in the table of usage; at the limit, the lighter half is summed up",
-);
 
 /// Neither a principal nor a topic can have this name.
 const OTHER: &str = "(other)";
