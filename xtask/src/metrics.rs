@@ -1,14 +1,15 @@
 //! `cargo xtask metrics`: generates the table at the end of docs/reference/metrics.md. `cargo xtask tidy` fails while it is stale.
 //!
 //! The table is read from the sources, because no running node has all metrics. A metric is a static of the type `Metric`, or a
-//! row of a `metrics!` invocation, whose first string is the name and whose last string is the help text.
+//! row of a `metrics!` invocation. In both, the first string is the name and the last string is the help text.
 
 use std::collections::BTreeMap;
 use std::fs;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use proc_macro2::TokenTree;
-use syn::{Expr, ExprLit, ExprStruct, Item, Lit, LitStr, Member};
+use syn::visit::Visit;
+use syn::{Item, LitStr, Type};
 
 use crate::root;
 use crate::tidy::Source;
@@ -39,13 +40,19 @@ fn render_table(sources: &[Source]) -> Result<String> {
     let has_metrics = |source: &&Source| {
         source.path.starts_with("crates/")
             && !source.is_test()
-            && (source.text.contains("Metric {") || source.text.contains("metrics!"))
+            && (source.text.contains(": Metric =") || source.text.contains("metrics!"))
     };
     for source in sources.iter().filter(has_metrics) {
         let file = syn::parse_file(&source.text).with_context(|| format!("parse {}", source.path))?;
         // Only the items at the top of a file count, which excludes the metrics of unit tests.
-        for (name, help) in file.items.iter().flat_map(definitions) {
-            let is_new = metrics.insert(name.clone(), help).is_none();
+        for strings in file.items.iter().flat_map(definitions) {
+            let [name, .., help] = &strings[..] else {
+                bail!(
+                    "{}: write the name and the help text of each metric as string literals",
+                    source.path
+                );
+            };
+            let is_new = metrics.insert(name.clone(), help.clone()).is_none();
             ensure!(is_new, "{}: the metric {name} is defined twice", source.path);
         }
     }
@@ -56,38 +63,31 @@ fn render_table(sources: &[Source]) -> Result<String> {
     Ok(format!("| metric | meaning |\n|---|---|\n{}", rows.collect::<String>()))
 }
 
-/// Returns the name and the help text of each metric that `item` defines.
-fn definitions(item: &Item) -> Vec<(String, String)> {
+/// Returns the string literals of each metric that `item` defines.
+fn definitions(item: &Item) -> Vec<Vec<String>> {
     match item {
-        Item::Static(item) => match &*item.expr {
-            Expr::Struct(metric) if metric.path.is_ident("Metric") => {
-                Vec::from_iter(field(metric, "name").zip(field(metric, "help")))
-            }
-            _ => Vec::new(),
-        },
+        Item::Static(item) if matches!(&*item.ty, Type::Path(kind) if kind.path.is_ident("Metric")) => {
+            let mut strings = Strings::default();
+            strings.visit_expr(&item.expr);
+            vec![strings.0]
+        }
         Item::Macro(item) if item.mac.path.is_ident("metrics") => {
             let tokens = Vec::from_iter(item.mac.tokens.clone());
             let rows = tokens.split(|token| matches!(token, TokenTree::Punct(mark) if mark.as_char() == ';'));
-            let definition = |row: &[TokenTree]| {
-                let mut strings = row
-                    .iter()
-                    .filter_map(|token| syn::parse2::<LitStr>(token.clone().into()).ok());
-                Some((strings.next()?.value(), strings.next_back()?.value()))
-            };
-            rows.filter_map(definition).collect()
+            let string = |token: &TokenTree| Some(syn::parse2::<LitStr>(token.clone().into()).ok()?.value());
+            let rows = rows.filter(|row| !row.is_empty());
+            rows.map(|row| row.iter().filter_map(string).collect()).collect()
         }
         _ => Vec::new(),
     }
 }
 
-fn field(metric: &ExprStruct, name: &str) -> Option<String> {
-    let mut fields = metric.fields.iter();
-    let field = fields.find(|field| matches!(&field.member, Member::Named(member) if member == name))?;
-    match &field.expr {
-        Expr::Lit(ExprLit {
-            lit: Lit::Str(text), ..
-        }) => Some(text.value()),
-        _ => None,
+#[derive(Default)]
+struct Strings(Vec<String>);
+
+impl Visit<'_> for Strings {
+    fn visit_lit_str(&mut self, literal: &LitStr) {
+        self.0.push(literal.value());
     }
 }
 
@@ -100,6 +100,7 @@ mod tests {
 
     const DEFINITIONS: &str = r#"
         static QUEUED: Metric = Metric { name: "klamm_queued", mbean: None, help: "Queued | waiting" };
+        static ROWS: Metric = metric("klamm_rows", "Rows");
         metrics! {
             pub(crate) SIZE "kafka_size" Some("kafka.log:type=Log,name=Size"), "Size; in \
                 bytes";
@@ -120,11 +121,21 @@ mod tests {
     }
 
     #[test]
-    fn the_table_has_both_forms_of_definition_but_not_those_of_tests() {
+    fn the_table_has_every_form_of_definition_but_not_those_of_tests() {
         let expected = "| metric | meaning |\n|---|---|\n| `kafka_count` | Count |\n| `kafka_size` | Size; in bytes |\n\
-                        | `klamm_queued` | Queued \\| waiting |\n";
+                        | `klamm_queued` | Queued \\| waiting |\n| `klamm_rows` | Rows |\n";
         let table = render(&["crates/a/src/metrics.rs", "crates/a/tests/metrics.rs"]);
         assert_eq!(table.unwrap(), expected);
+    }
+
+    #[test]
+    fn a_definition_without_literals_is_an_error() {
+        let source = Source {
+            path: "crates/a/src/metrics.rs".to_owned(),
+            text: "static A: Metric = metric(NAME, HELP);".to_owned(),
+        };
+        let error = render_table(&[source]).unwrap_err().to_string();
+        assert!(error.ends_with("as string literals"), "{error}");
     }
 
     #[test]

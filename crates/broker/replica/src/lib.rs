@@ -44,9 +44,9 @@ pub use partition::waiting::ready_queue::{ReadyQueue, ReadySlots};
 pub use partition::waiting::wake_batch::batch_fetch_wakeups;
 pub use partition::waiting::{Event, Events, Interest, ParkGuard, WaitQueue, Wake};
 pub use partition::{
-    Append, AppendResult, Commit, FetchClock, FetchEffect, FetchPosition, FetchResult, Follower, FollowerStep,
-    IdleFetch, Isolation, IsrChange, IsrProposal, Leader, LeaderStatus, LogEnds, MirrorLeader, MirrorLog, OffsetQuery,
-    Partition, PartitionConfig, PartitionError, PendingWrite, Read, ReadFrom, ReadRequest, ReplicaFetch, ReplicaStatus,
-    ReplicaView, StoredAhead, Submission, TieredReplica, Traffic, TrafficCounters, WaitTime,
+    Append, AppendResult, Arrivals, Commit, FetchClock, FetchEffect, FetchPosition, FetchResult, Follower,
+    FollowerStep, IdleFetch, Isolation, IsrChange, IsrProposal, Leader, LeaderStatus, LogEnds, MirrorLeader, MirrorLog,
+    OffsetQuery, Partition, PartitionConfig, PartitionError, PendingWrite, Read, ReadFrom, ReadRequest, ReplicaFetch,
+    ReplicaStatus, ReplicaView, StoredAhead, Submission, TieredReplica, Traffic, TrafficCounters, WaitTime,
 };
 pub use replica_manager::ReplicaManager;

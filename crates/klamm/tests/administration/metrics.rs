@@ -61,6 +61,7 @@ fn each_partition_is_reported_once_with_or_without_a_leader() {
         time::sleep(Duration::from_secs(15)).await;
         let degraded = [
             ("kafka_brokers", "=2"),
+            ("kafka_topic_partitions", "t=2 u=1"),
             ("kafka_broker_info", "1/n1:9092=1 2/n2:9092=1"),
             ("kafka_topic_partition_leader", "t/0=2 t/1=2"),
             ("kafka_topic_partition_leader_is_preferred", "t/0=0 t/1=1 u/0=0"),

@@ -29,7 +29,9 @@ fn topic_commands_take_literal_names_and_report_every_failure() {
     shell.run("topic alter axb -p 3 -c retention.ms=5000 --unset cleanup.policy");
     shell.run("topic delete a.b missing --if-exists");
     wait_until(|| {
-        shell.run("topics list") == "TOPIC   PARTITIONS  REPLICAS\naxb     3           1\norders  1           1\n"
+        let listed = shell.run("topics list");
+        let columns = listed.lines().flat_map(|line| line.split_whitespace().take(3));
+        columns.eq("TOPIC PARTITIONS REPLICAS axb 3 1 orders 1 1".split(' '))
     });
     let topic = &shell.json("topic describe axb")["topics"][0];
     let configs = ["retention.ms", "retention.bytes", "cleanup.policy"].map(|key| &topic["configs"][key]);

@@ -90,7 +90,7 @@ fn a_brokers_pages_show_its_partitions_disks_clients_and_configuration() {
     console.produce([record("t", 0, now(), "k", "v")]);
     let clients = console.get("/brokers/1/clients?q=anonymous&sort=in").rows();
     assert!(
-        clients[0][0].contains("User:ANONYMOUS127.0.0.1") && clients[0][7].ends_with("ago"),
+        clients[0][0].contains("User:ANONYMOUS · 127.0.0.1") && clients[0][7].ends_with("ago"),
         "{clients:?}"
     );
     assert!(console.get("/brokers/1/clients?q=unknown").rows().is_empty());

@@ -2,7 +2,6 @@
 //! offset reset matches its preview.
 
 use std::ops::Range;
-use std::time::Duration;
 
 use klamm_builders::requests::join_consumer_group;
 use klamm_testkit::ConnectionOptions;
@@ -24,7 +23,7 @@ fn time_of(action: impl FnOnce()) -> Range<i64> {
     let start = now();
     action();
     let arrival = start..now();
-    std::thread::sleep(Duration::from_secs(3));
+    klamm_testkit::wait_until(|| now() > arrival.end + 3000);
     arrival
 }
 

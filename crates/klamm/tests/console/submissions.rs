@@ -150,6 +150,7 @@ fn a_tombstone_deletes_its_key_in_every_partition_and_schema_version() {
             "\"a\"",
             "--partition",
             partition,
+            "--mix-keys",
             "--key-schema",
             file.to_str().unwrap(),
         ];

@@ -1,7 +1,9 @@
 //! Tests the views of who does what: `klamm top`, the Clients pages, the counters, rebalances, slow requests and quotas.
 
-use klamm_builders::requests::{consumer_heartbeat, join_consumer_group};
+use klamm_builders::batches;
+use klamm_builders::requests::{self, consumer_heartbeat, join_consumer_group};
 use klamm_testkit::{ConnectionOptions, ProcessCluster, Signal, combined_output, failure_output, success_output};
+use klamm_types::Timestamp;
 use serde_json::Value;
 
 use super::console_node::{ConsoleNode, eventually};
@@ -75,14 +77,6 @@ fn short_lived_writers_and_readers_lead_every_view() {
             .contains("klamm_user_produced_records_total{user=\"User:ANONYMOUS\",topic=\"orders\"} 1200\n")
     );
 
-    let asked = failure_output(&run_with(&console, "topic delete orders idle", ""));
-    for expected in [
-        "by \"job\" of User:ANONYMOUS at 127.0.0.1",
-        "orders was read",
-        "No use of idle is known since",
-    ] {
-        assert!(asked.contains(expected), "{asked}");
-    }
     let topics = &read_json(&console, "topic list")["topics"];
     assert!(
         topics[0]["lastWriteAt"].is_null() && topics[0]["sizeBytes"] == 0,
@@ -99,6 +93,15 @@ fn short_lived_writers_and_readers_lead_every_view() {
         one["partitions"][0]["partition"],
         klamm_client::partition_for_key(b"hot", 4)
     );
+
+    let asked = combined_output(&run_with(&console, "topic delete orders idle", ""), true);
+    for expected in [
+        "by \"job\" of User:ANONYMOUS at 127.0.0.1",
+        "orders was read",
+        "No use of idle is known since",
+    ] {
+        assert!(asked.contains(expected), "{asked}");
+    }
 }
 
 #[test]
@@ -183,22 +186,31 @@ fn a_group_shows_the_causes_of_its_rebalances() {
 fn a_slow_request_names_its_follower_and_a_waiting_fetch_is_not_slow() {
     let mut console = start_cluster("klamm.slow.request.ms=300");
     console.run("topics --create --topic t --replica-assignment 1:2");
-    success_output(&run_with(&console, "produce t", "v"));
+    console.run("consume t -e");
+    console.cluster.nodes[0]
+        .tool("console-consumer --topic t --partition 0 --timeout-ms 1500")
+        .output()
+        .unwrap();
+    let mut connection = ConnectionOptions::new("waiting")
+        .connect(console.cluster.nodes[0].port)
+        .unwrap();
     let follower = console.cluster.nodes[1].process.as_ref().unwrap();
     follower.signal(Signal::STOP);
-    let mut produce =
-        console.cluster.nodes[0].tool("produce t --value-format text -X client.id=waiting -X request.timeout.ms=30000");
-    let output = std::thread::scope(|scope| {
-        let producing = scope.spawn(|| klamm_testkit::run_with_input(&mut produce, "v"));
-        std::thread::sleep(std::time::Duration::from_millis(1500));
-        follower.signal(Signal::CONT);
-        producing.join().unwrap()
-    });
-    success_output(&output);
+    let produce = requests::produce("t", 0, batches::keyless(Timestamp(0), b"v"), -1, 800);
+    for _ in 0..2 {
+        connection.call(9, &produce).unwrap();
+    }
+    follower.signal(Signal::CONT);
     let log = console.cluster.nodes[0].stop();
     let slow = Vec::from_iter(log.lines().filter(|line| line.contains("slow request: Produce")));
-    assert!(slow.len() == 1 && slow[0].contains("follower 2 of t-0"), "{log}");
-    assert!(!log.contains("slow request: Fetch"), "{log}");
+    assert!(
+        slow.len() == 1 && slow[0].contains("follower 2 of t-0") && slow[0].contains("\"waiting\""),
+        "{log}"
+    );
+    assert!(
+        !log.contains("slow request: Fetch from the client \"console-consumer"),
+        "{log}"
+    );
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! Lag is computed only when metrics are scraped, using requests over the inter-broker listener. Coordinators supply the
 //! committed offsets. Partition leaders supply the end offsets, and how long the first unread record has waited.
 //!
-//! Metric names follow kafka_exporter and KMinion, including the topic metrics that their dashboards use. An additional
+//! Metric names follow kafka_exporter and KMinion. An additional
 //! metric reports the lag in seconds. Lag that cannot be determined is omitted, and the omissions are counted.
 
 use std::collections::BTreeMap;
@@ -15,12 +15,11 @@ use klamm_client::{ClientError, GroupPosition, UnreadRecords, fetch_group_positi
 use klamm_io::metrics::{Collect, Labels, Sample};
 use klamm_io::{Io, Monotonic, time};
 use klamm_quorum::MetadataCache;
-use klamm_types::{NodeId, PartitionId};
+use klamm_types::NodeId;
 use parking_lot::Mutex;
 
 use crate::metrics::{
-    KMINION_LAG, KMINION_OFFSET_SUM, KMINION_TOPIC_LAG, LAG, LAG_SECONDS, LAG_SUM, OFFSET, OFFSET_SUM,
-    TOPIC_PARTITIONS, UNKNOWN,
+    KMINION_LAG, KMINION_OFFSET_SUM, KMINION_TOPIC_LAG, LAG, LAG_SECONDS, LAG_SUM, OFFSET, OFFSET_SUM, UNKNOWN,
 };
 
 /// Returns whether a log directory of this broker hangs. Must not block.
@@ -92,21 +91,6 @@ impl GroupLags {
         let exists = |position: &GroupPosition| published.image.topics.get_by_name(&position.partition.topic).is_some();
         Ok(position.into_iter().filter(exists).map(lag).collect())
     }
-
-    /// Adds metrics for the topics whose first partition this broker leads, so that a sum over all brokers counts each
-    /// topic once.
-    fn collect_topics(&self, samples: &mut Vec<Sample>) {
-        let published = self.metadata.load();
-        for topic in published.image.topics.iter() {
-            if topic
-                .partition(PartitionId(0))
-                .is_some_and(|first| first.leader == self.node_id)
-            {
-                let labels = vec![("topic", topic.name.to_string())];
-                samples.push(Sample::count(&TOPIC_PARTITIONS, labels, topic.partitions.len()));
-            }
-        }
-    }
 }
 
 impl Collect for GroupLags {
@@ -114,7 +98,6 @@ impl Collect for GroupLags {
         /// The totals for one group and topic: the lag, which is `None` unless it is known for all partitions, and the sum
         /// of the offsets.
         type Sums = (Option<i64>, i64);
-        self.collect_topics(samples);
         let latest = self.latest.lock();
         let is_exported = |lag: &&GroupLag| lag.position.group.len() <= GROUP_ID_BYTES_MAX;
         let unknown = latest.as_ref().map_or(1, |all| {

@@ -26,10 +26,9 @@ metrics! {
     DISK_SIZE "klamm_log_directory_capacity_bytes" "Size in bytes of the file system of a log directory";
     UNKNOWN "klamm_group_lag_unknown" "Number of group partitions whose lag could not be computed; 1 if the groups \
         could not be fetched";
-    TOPIC_PARTITIONS "kafka_topic_partitions" "Number of partitions in a topic, reported by the leader of its first partition";
     LAG "kafka_consumergroup_lag" "Consumer lag in records, by partition";
-    LAG_SECONDS "kafka_consumergroup_lag_seconds" "Age in seconds of the group's oldest unconsumed record; 0 if there \
-        is no lag";
+    LAG_SECONDS "kafka_consumergroup_lag_seconds" "Seconds for which the group's oldest unconsumed record has waited \
+        in the broker; 0 if there is no lag";
     OFFSET "kafka_consumergroup_current_offset" "Committed offset of the group, by partition";
     LAG_SUM "kafka_consumergroup_lag_sum" "Consumer lag in records, summed by topic";
     OFFSET_SUM "kafka_consumergroup_current_offset_sum" "Committed offsets of the group, summed by topic";

@@ -150,6 +150,7 @@ macro_rules! metrics {
 }
 
 metrics! {
+    TOPIC_PARTITIONS "kafka_topic_partitions" None, "Number of partitions in a topic, from the broker that reports its first partition";
     USER_REQUESTS "klamm_user_requests_total" None, "Number of requests of a user, without the fetches of followers";
     USER_ERRORS "klamm_user_errors_total" None, "Number of errors in the responses to a user";
     USER_THROTTLED "klamm_user_throttled_seconds_total" None, "Seconds for which the connections of a user were throttled";

@@ -108,14 +108,12 @@ impl Traffic {
     }
 }
 
-impl Cluster {
-    /// Sums the tables of usage of all brokers, or returns that of `only`.
-    pub(crate) async fn usage(&self, query: &UsageQuery, only: Option<i32>) -> ClusterUsage {
-        let registered = self.published().image.cluster.brokers.clone();
-        let brokers = registered.values().map(|broker| (broker.id.0, broker.is_fenced));
-        let selected = Vec::from_iter(brokers.filter(|(id, _)| only.is_none_or(|only| only == *id)));
-        query.send(&self.brokers, &selected).await
-    }
+/// Sums the tables of usage of all brokers, or returns that of `only`.
+pub(crate) async fn query_usage(cluster: &Cluster, query: &UsageQuery, only: Option<i32>) -> ClusterUsage {
+    let registered = cluster.published().image.cluster.brokers.clone();
+    let brokers = registered.values().map(|broker| (broker.id.0, broker.is_fenced));
+    let selected = Vec::from_iter(brokers.filter(|(id, _)| only.is_none_or(|only| only == *id)));
+    query.send(&cluster.brokers, &selected).await
 }
 
 pub(super) async fn query(cluster: Cluster, previous: Option<Arc<Traffic>>) -> Traffic {

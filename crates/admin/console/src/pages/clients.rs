@@ -7,6 +7,7 @@ use serde::Deserialize;
 
 use super::{Page, PageResult, Section, Visit, broker, field, select_field, sortable_header, topic};
 use crate::cluster::Cluster;
+use crate::cluster::traffic::query_usage;
 use crate::render::{Paging, bytes, count, duration, name, or_dash, rate, table, time, topic_link, topic_url, url};
 use crate::visitor::{Permission, Visitor};
 
@@ -78,7 +79,7 @@ impl Scope<'_> {
         let named = Grouping::NAMED.into_iter().find(|(name, _)| *name == params.by);
         let grouping = named.map_or(Grouping::Instance, |(_, grouping)| grouping);
         let query = UsageQuery::new(grouping, Vec::from_iter(self.topic.map(str::to_owned)));
-        let mut usage = cluster.usage(&query, self.broker).await;
+        let mut usage = query_usage(cluster, &query, self.broker).await;
         let filter = params.q.trim().to_lowercase();
         usage.rows.retain(|(key, _)| {
             let names = [&key.client_id, &key.user, &key.address, &key.software, &key.topic];
@@ -148,7 +149,7 @@ fn describe(key: &UsageKey) -> Html {
     html! {
         @if key.is_other { span.tag { "other light clients" } }
         @else if !key.topic.is_empty() { (topic_link(&key.topic)) }
-        @else { (or_dash(parts.next().map(|text| name(text)))) @for text in parts { div.faint { (name(text)) } } }
+        @else { (or_dash(parts.next().map(|text| name(text)))) div.faint { @for (index, text) in parts.enumerate() { @if index > 0 { " · " } (name(text)) } } }
     }
 }
 

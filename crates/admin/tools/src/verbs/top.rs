@@ -122,7 +122,13 @@ impl View {
                 .iter()
                 .map(|(index, rate)| json!({"partition": index, "recordsInPerSecond": rate}))
                 .collect(),
-            keys: keys.iter().flatten().take(KEYS_SHOWN).map(to_key).collect(),
+            keys: keys
+                .iter()
+                .flatten()
+                .take(KEYS_SHOWN)
+                .filter(|(_, share)| *share >= HOT_SHARE_MIN)
+                .map(to_key)
+                .collect(),
             key_error: keys.err().map(|failure| failure.to_string()),
         })
     }
@@ -247,6 +253,7 @@ const RATES: Columns<'_> = &[
 ];
 const PARTITIONS: Columns<'_> = &[("PARTITION", "partition"), ("RECORDS-IN/S", "recordsInPerSecond")];
 const KEYS: Columns<'_> = &[("KEY", "key"), ("PERCENT", "percent")];
+const HOT_SHARE_MIN: f64 = 0.01;
 const KEYS_SHOWN: usize = 5;
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 pub(super) const EXAMPLES: &str = "Examples:

@@ -102,12 +102,15 @@ fn interpolate(before: Point, after: Point, offset: i64) -> i64 {
     before.ms + ((after.ms - before.ms) as f64 * share.min(1.0)) as i64
 }
 
-impl Partition {
+/// The arrival times of a partition's records.
+pub struct Arrivals<'a>(pub &'a Partition);
+
+impl Arrivals<'_> {
     /// Returns how long the first record from `offset` on has been in the log. It may read from the disk.
     pub fn wait_time(&self, offset: Offset, now: Timestamp) -> WaitTime {
         let wait = self.look_up_wait_time(offset, now);
         // A consumer of a transactional topic often commits the offset of a marker.
-        if wait.ms >= RESOLUTION_MS && !self.is_disk_hung() {
+        if wait.ms >= RESOLUTION_MS && !self.0.is_disk_hung() {
             self.look_up_wait_time(self.skip_markers(offset), now)
         } else {
             wait
@@ -115,12 +118,12 @@ impl Partition {
     }
 
     /// Counts the records and transaction markers that arrived after `since`.
-    pub fn count_arrivals(&self, since: Timestamp) -> i64 {
-        self.state.lock().arrivals.count_since(since.0)
+    pub fn count_since(&self, since: Timestamp) -> i64 {
+        self.0.state.lock().arrivals.count_since(since.0)
     }
 
     fn look_up_wait_time(&self, offset: Offset, now: Timestamp) -> WaitTime {
-        let state = self.state.lock();
+        let state = self.0.state.lock();
         let offset = state
             .log
             .as_ref()
@@ -140,12 +143,13 @@ impl Partition {
 
     fn skip_markers(&self, mut offset: Offset) -> Offset {
         let is_local = self
+            .0
             .state
             .lock()
             .log()
             .is_ok_and(|log| offset >= log.local_start_offset());
         let request = ReadRequest::new(offset, MARKER_BYTES_MAX, Isolation::ReadUncommitted);
-        if let Some(region) = is_local.then(|| self.read(request).ok()?.region).flatten() {
+        if let Some(region) = is_local.then(|| self.0.read(request).ok()?.region).flatten() {
             // After a failed read, the marker counts as a record. The group's own fetch reports the failure.
             let _ = region.visit_headers(|_, header| {
                 if !header.is_control() {

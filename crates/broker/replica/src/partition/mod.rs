@@ -53,7 +53,7 @@ use crate::partition::waiting::{Event, Events, LazyWaitQueue, ParkGuard, WaitQue
 
 pub use append::{Append, AppendResult, Commit, LeaderStatus, Submission};
 use arrivals::ArrivalHistory;
-pub use arrivals::WaitTime;
+pub use arrivals::{Arrivals, WaitTime};
 use disk_work::PartitionDiskWork;
 pub use error::PartitionError;
 pub use fetch_clock::{FetchClock, IdleFetch};

@@ -26,7 +26,9 @@ use klamm_protocol::messages::{
     ConsumerGroupDescribeResponse, DeleteGroupsResponse, DescribeGroupsResponse, OffsetDeleteResponse,
     StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
 };
+use klamm_protocol::private_tags::REBALANCES_TAG;
 use klamm_types::{ErrorCode, TopicPartition};
+use serde::{Deserialize, Serialize};
 
 use super::offset_fetch::fetch_all_offsets;
 use super::{Admin, AdminTransport, first_error_code, single_result};
@@ -74,6 +76,20 @@ pub struct ShareOffset {
     pub start: i64,
     pub leader_epoch: Option<i32>,
     pub lag: Option<i64>,
+}
+
+/// A rebalance, which Klamm's coordinators report in a tagged field of DescribeGroups.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Rebalance {
+    /// Milliseconds since the Unix epoch.
+    pub started_at: i64,
+    /// `None` while the rebalance is in progress.
+    pub duration_ms: Option<i64>,
+    pub cause: String,
+    /// The member that has caused the rebalance, or an empty string.
+    pub member_id: String,
+    pub client_id: String,
 }
 
 impl Admin {
@@ -144,6 +160,22 @@ impl<T: AdminTransport> Admin<T> {
         let described = single_result(response.groups)?;
         ClientError::check(described.error_code, described.error_message.as_deref())?;
         Ok(described)
+    }
+
+    /// Returns the rebalances of a group of any type, newest first, or `None` if its coordinator keeps no history.
+    pub async fn rebalances(&self, group: &str) -> Result<Option<Vec<Rebalance>>, ClientError> {
+        let request = DescribeGroupsRequest {
+            groups: vec![group.to_owned()],
+            unknown_tagged_fields: vec![(REBALANCES_TAG, Default::default())],
+            ..Default::default()
+        };
+        let code = |r: &DescribeGroupsResponse| first_error_code(&r.groups, |group| group.error_code);
+        let response = self.client.call_coordinator(group, &request, i16::MAX, code).await?;
+        let field = response
+            .unknown_tagged_fields
+            .iter()
+            .find(|(tag, _)| *tag == REBALANCES_TAG);
+        Ok(field.and_then(|(_, json)| serde_json::from_slice(json).ok()))
     }
 
     /// Describes a streams group. The topology description is included only if the caller requests it, because the broker

@@ -8,7 +8,6 @@
 mod configs;
 mod groups;
 mod offset_fetch;
-mod rebalances;
 mod replicas;
 mod security;
 mod topics;
@@ -28,8 +27,7 @@ use klamm_types::ErrorCode;
 use crate::{BrokerSender, Client, ClientError, EndpointKind, Target};
 
 pub use configs::resource_type;
-pub use groups::{CommittedOffset, GroupDescription, MemberDescription, ShareOffset};
-pub use rebalances::Rebalance;
+pub use groups::{CommittedOffset, GroupDescription, MemberDescription, Rebalance, ShareOffset};
 pub use replicas::{Reassignment, Replica, ReplicaDirectories};
 pub use security::{scram_salt, scram_upsertion};
 pub use topics::{PartitionDescription, TopicDescription, create_topics_request, new_state_topic, new_topic};

@@ -11,7 +11,7 @@ use klamm_io::BoxFuture;
 use klamm_mirror::SourceLocation;
 use klamm_mirror_runtime::source::{Source, TokenCache};
 use klamm_protocol::messages::DescribeLogDirsResponse;
-use klamm_replica::ReplicaManager;
+use klamm_replica::{Arrivals, ReplicaManager};
 use klamm_types::NodeId;
 
 use super::describe_log_dirs::absolute;
@@ -113,7 +113,7 @@ fn report_usage(session: &Session<'_>, replicas: &ReplicaManager, query: UsageQu
             .min(now.0 - report.since)
             .max(1000);
         for partition in partitions.into_iter().filter(|partition| partition.is_leader()) {
-            let rate = partition.count_arrivals(now.plus_ms(-window_ms)) as f64 * 1000.0 / window_ms as f64;
+            let rate = Arrivals(&partition).count_since(now.plus_ms(-window_ms)) as f64 * 1000.0 / window_ms as f64;
             report.partitions.insert(partition.name().partition.0, rate);
         }
         let response = BrokerQueryResponse {

@@ -25,7 +25,7 @@ use klamm_protocol::messages::list_offsets_response::{
 };
 use klamm_protocol::private_tags::{LOG_SUMMARY_TAG, WAIT_TIMES_TAG};
 use klamm_protocol::{Encoder, UnknownTaggedFields};
-use klamm_replica::{Isolation, OffsetQuery, Partition, PartitionError, ReadFrom, TieredReplica};
+use klamm_replica::{Arrivals, Isolation, OffsetQuery, Partition, PartitionError, ReadFrom, TieredReplica};
 use klamm_types::{ErrorCode, LeaderEpoch, Offset, PartitionId, Timestamp};
 
 use crate::authorization::Operation;
@@ -173,7 +173,7 @@ fn encode_wait_times(offsets: &[[u8; 8]], replica: &Partition, now: Timestamp) -
     let waits = offsets
         .iter()
         .take(WAIT_TIMES_MAX)
-        .map(|offset| replica.wait_time(Offset(i64::from_be_bytes(*offset)), now));
+        .map(|offset| Arrivals(replica).wait_time(Offset(i64::from_be_bytes(*offset)), now));
     waits
         .flat_map(|wait| {
             WaitTime {

@@ -27,6 +27,13 @@ impl KafkaExporterMetrics {
         for (id, partition) in topic.partitions.iter() {
             if partition.leader == self.node_id || is_lowest_broker && partition.leader == NodeId::NONE {
                 let labels = vec![("topic", topic.name.to_string()), ("partition", id.to_string())];
+                if id.0 == 0 {
+                    samples.push(Sample::count(
+                        &super::TOPIC_PARTITIONS,
+                        labels[..1].to_vec(),
+                        topic.partitions.len(),
+                    ));
+                }
                 collect_partition(partition, labels, samples);
             }
         }
