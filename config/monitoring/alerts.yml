@@ -165,6 +165,8 @@ groups:
       - alert: GroupFallsBehind
         expr: max by (job, consumergroup, topic) (kafka_consumergroup_lag_seconds) > 300
         for: 5m
+        # After a leader's restart, the lag in seconds can start again at zero.
+        keep_firing_for: 6m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.consumergroup }} has a consumer lag of {{ $value | humanizeDuration }} on {{ $labels.topic }}."

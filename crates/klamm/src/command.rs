@@ -257,7 +257,7 @@ mod tests {
             .map(|tool| tool.name);
         for name in own.chain(tools) {
             assert!(
-                text.contains(&format!(" {name}  ")) || text.contains(&format!("  {name},")),
+                text.contains(&format!(" {name}  ")) || text.contains(&format!(" {name},")),
                 "{name}"
             );
         }

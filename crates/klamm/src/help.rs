@@ -11,8 +11,8 @@ Use      produce, consume  Write and read records
          copy              Copy or replay records to another topic
          topic, group      Manage topics, and groups with their offsets
          schema            Register and check schemas
-         user, acl         Manage users and their permissions
-Operate  status, lag       Show the cluster's health, and consumer lag
+         user, acl, quota  Manage users, their permissions and their quotas
+Operate  status, lag, top  Show health, consumer lag, and the busiest clients
          balance, brokers  Spread the load; drain or decommission brokers
          export, import    Back up and restore everything but records
          mirror            Copy another cluster, and cut over to the copy

@@ -3,10 +3,10 @@
 //! Kafka has no such tool. The lag in seconds is the time for which the first unread record has been in the broker, so for a
 //! stopped consumer it grows by one per second regardless of the produce rate.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_client::{Admin, ClientError, GroupPosition, UnreadRecords, WaitTime, fetch_group_positions};
+use klamm_client::{Admin, ClientError, GroupPosition, UnreadRecords, WaitTime, fetch_group_positions, gather_groups};
 use klamm_io::time;
 use klamm_types::{ErrorCode, TopicPartition};
 use serde_json::{Value, json};
@@ -39,9 +39,11 @@ pub(crate) async fn run(args: &LagArgs, connection: &ConnectionArgs, terminal: &
     let groups: BTreeSet<&str> = args.group.iter().chain(&args.groups).map(String::as_str).collect();
     let mut signals = terminal.listen_for_signals()?;
     loop {
-        let lags = signals
-            .run_until_signal(async { Ok(fetch_lags(&admin, &groups).await?) })
-            .await?;
+        let fetch = async {
+            let lags = fetch_lags(&admin, &groups).await?;
+            Ok((fetch_uncommitted(&admin, &lags).await?, lags))
+        };
+        let (uncommitted, lags) = signals.run_until_signal(fetch).await?;
         if args.watch && terminal.is_interactive && !args.json {
             // Clears the screen.
             write!(terminal.out, "\x1b[2J\x1b[H")?;
@@ -52,6 +54,12 @@ pub(crate) async fn run(args: &LagArgs, connection: &ConnectionArgs, terminal: &
             print(&lags, terminal)?;
         }
         explain_figures(&lags, terminal)?;
+        if let Some((first, _)) = uncommitted.first() {
+            terminal.error_line(printable(&format!(
+                "Partitions with records but no committed offset have no row, such as {} for the group '{}'. `klamm group describe` lists them.",
+                first.partition, first.group
+            )))?;
+        }
         let missing = missing_lag_message(&lags, &groups);
         if !args.watch {
             return missing.map_or(Ok(()), |missing| Err(Failure::message(missing)));
@@ -93,10 +101,11 @@ pub(crate) async fn fetch_lags(admin: &Admin, requested: &BTreeSet<&str>) -> Res
 
 async fn fetch_lags_once(admin: &Admin, requested: &BTreeSet<&str>) -> Result<Vec<Lag>, ClientError> {
     let is_requested = |group: &str| requested.is_empty() || requested.contains(group);
-    let mut position = Vec::new();
-    for node in admin.client.nodes().await? {
-        position.extend(fetch_group_positions(&admin.client, node.id, is_requested).await?);
-    }
+    let nodes = admin.client.nodes().await?;
+    let queries = nodes
+        .iter()
+        .map(|node| fetch_group_positions(&admin.client, node.id, is_requested));
+    let mut position = gather_groups(queries, requested, |position| &position.group).await?;
     position.sort();
     let unread = admin.client.unread(&position).await?;
     let lag = |position: GroupPosition| Lag {
@@ -104,6 +113,31 @@ async fn fetch_lags_once(admin: &Admin, requested: &BTreeSet<&str>) -> Result<Ve
         position,
     };
     Ok(position.into_iter().map(lag).collect())
+}
+
+/// Returns the partitions of the groups' topics that have records but no committed offset, with their end offsets.
+pub(crate) async fn fetch_uncommitted(
+    admin: &Admin,
+    lags: &[Lag],
+) -> Result<Vec<(GroupPosition, Option<i64>)>, ClientError> {
+    let positions = Vec::from_iter(lags.iter().map(|lag| lag.position.clone()));
+    let topics = BTreeSet::from_iter(positions.iter().map(|position| position.partition.topic.as_str()));
+    let topics = Vec::from_iter(topics.into_iter().map(str::to_owned));
+    let topics = admin.client.metadata(Some(&topics)).await?.topics;
+    let counts = BTreeMap::from_iter(
+        topics
+            .iter()
+            .map(|topic| (topic.name.as_deref(), topic.partitions.len())),
+    );
+    let mut uncommitted =
+        GroupPosition::find_uncommitted(&positions, |name| counts.get(&Some(name)).copied().unwrap_or(0));
+    let unread = admin.client.unread(&uncommitted).await?;
+    uncommitted.retain(|position| position.may_have_records(&unread));
+    let with_end = |position: GroupPosition| {
+        let end = position.find_in(&unread).ok().map(|found| found.end_offset);
+        (position, end)
+    };
+    Ok(uncommitted.into_iter().map(with_end).collect())
 }
 
 /// Returns a message about a requested group or partition whose lag is missing from the table.
@@ -157,6 +191,16 @@ pub(crate) fn explain_figures(lags: &[Lag], terminal: &mut Terminal<'_>) -> Outc
     if let Some(lag) = lags.iter().find(is_lower_limit) {
         terminal.error_line(format!(
             "Records that are older than their leader's last start, as in {}, may have waited longer than LAG-SECONDS.",
+            lag.position.partition
+        ))?;
+    }
+    let lacks_time = |lag: &&Lag| {
+        lag.unread
+            .is_ok_and(|unread| matches!(lag.measure(&unread), (1.., None)))
+    };
+    if let Some(lag) = lags.iter().find(lacks_time) {
+        terminal.error_line(format!(
+            "LAG-SECONDS needs a leader that runs Klamm 0.6 or later, which {} lacks.",
             lag.position.partition
         ))?;
     }

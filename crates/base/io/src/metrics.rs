@@ -17,6 +17,9 @@ use self::gauge::GaugeState;
 pub use self::gauge::{Gauge, GaugeGuard};
 use crate::sharding::Striped;
 
+/// A group with a longer ID has no series of its own, because the ID is repeated in four lines per partition.
+pub const GROUP_LABEL_BYTES_MAX: usize = 512;
+
 /// The definition of a metric, without labels.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Metric {

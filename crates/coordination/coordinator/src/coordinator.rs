@@ -123,7 +123,13 @@ impl GroupCoordinator {
 
     /// Computes the gauges. The cost is proportional to the number of groups and topics, not members.
     pub fn gauges(&self) -> GroupGauges {
-        GroupGauges::count(&self.store, &self.soft.classic, &self.soft.streams, &self.timers)
+        GroupGauges::count(
+            &self.store,
+            &self.soft.classic,
+            &self.soft.streams,
+            &self.timers,
+            &self.history,
+        )
     }
 
     /// Returns the ID and the number of members of each group.

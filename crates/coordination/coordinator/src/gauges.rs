@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use crate::group::classic::ClassicGroups;
 use crate::group::streams::StreamsGroups;
 use crate::group::type_and_state;
+use crate::rebalance_history::RebalanceHistory;
 use crate::store::GroupStore;
 use crate::timers::Timers;
 
@@ -21,6 +22,8 @@ pub struct GroupGauges {
     pub deferred_rebalances: usize,
     /// The number of JoinGroup requests that those groups hold.
     pub held_joins: usize,
+    /// The number of entries in the history of rebalances.
+    pub remembered_rebalances: usize,
     /// The number of committed offsets.
     pub offsets: usize,
     /// The total size of the stored topology descriptions.
@@ -29,7 +32,13 @@ pub struct GroupGauges {
 
 impl GroupGauges {
     /// Computes the gauges. The cost is proportional to the number of groups and topics, not members.
-    pub(crate) fn count(store: &GroupStore, classic: &ClassicGroups, streams: &StreamsGroups, timers: &Timers) -> Self {
+    pub(crate) fn count(
+        store: &GroupStore,
+        classic: &ClassicGroups,
+        streams: &StreamsGroups,
+        timers: &Timers,
+        history: &RebalanceHistory,
+    ) -> Self {
         let mut groups = BTreeMap::new();
         for (id, group) in store.groups() {
             *groups.entry(type_and_state(id, group, classic)).or_default() += 1;
@@ -39,6 +48,7 @@ impl GroupGauges {
             groups,
             deferred_rebalances,
             held_joins,
+            remembered_rebalances: history.len(),
             sessions: timers.session_count(),
             offsets: store.offsets().len(),
             description_bytes: streams.description_bytes(),

@@ -45,6 +45,10 @@ pub(crate) struct Sender<'a> {
 }
 
 impl RebalanceHistory {
+    pub(crate) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
     /// Returns a group's rebalances, newest first.
     pub(crate) fn of_group(&self, id: &str) -> Vec<Rebalance> {
         let own = self.entries.iter().rev().filter(|(group, _)| **group == *id);

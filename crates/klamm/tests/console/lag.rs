@@ -178,6 +178,8 @@ fn a_stopped_group_is_not_caught_up_with_records_in_a_partition_without_a_commit
     commit(&console, "g", "t:0", 0);
     console.produce([record("t", 1, now(), "k", "v")]);
     let described: serde_json::Value = serde_json::from_str(&console.run("group describe g --json")).unwrap();
+    let printed = console.cluster.nodes[0].tool("lag g").output().unwrap();
+    assert!(klamm_testkit::combined_output(&printed, true).contains("no row, such as t-1"));
     let group = &described["groups"][0];
     assert!(
         group["totalLag"].is_null() && group["offsets"].as_array().unwrap().len() == 2,

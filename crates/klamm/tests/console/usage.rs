@@ -57,7 +57,7 @@ fn short_lived_writers_and_readers_lead_every_view() {
         &line("last").repeat(200),
     ));
 
-    let top = read_json(&console, "top --window 60s");
+    let top = read_json(&console, "top");
     assert_eq!(column(&top["rows"], "clientId")[..2], ["job", "reader"]);
     let [written, read] = [(0, "bytesInPerSecond"), (1, "bytesOutPerSecond")]
         .map(|(row, field)| top["rows"][row][field].as_f64().unwrap());
@@ -71,11 +71,12 @@ fn short_lived_writers_and_readers_lead_every_view() {
         [&rows[0][0], &rows[1][0]],
         ["readerUser:ANONYMOUS", "jobUser:ANONYMOUS"]
     );
-    assert!(
-        console
-            .metrics()
-            .contains("klamm_user_produced_records_total{user=\"User:ANONYMOUS\",topic=\"orders\"} 1200\n")
-    );
+    for count in [0, 1200] {
+        let line = format!("klamm_user_produced_records_total{{user=\"User:ANONYMOUS\",topic=\"orders\"}} {count}\n");
+        assert!(console.metrics().contains(&line), "{line}");
+    }
+    assert_eq!(read_json(&console, "top --sort out")["rows"][0]["clientId"], "reader");
+    assert!(read_json(&console, "top --topic idle")["keysError"].is_null());
 
     let topics = &read_json(&console, "topic list")["topics"];
     assert!(
@@ -87,7 +88,7 @@ fn short_lived_writers_and_readers_lead_every_view() {
         "{topics}"
     );
 
-    let one = read_json(&console, "top --topic orders --window 60s");
+    let one = read_json(&console, "top --topic orders");
     assert_eq!(one["keys"][0]["key"], "hot", "{one}");
     assert_eq!(
         one["partitions"][0]["partition"],
@@ -116,11 +117,36 @@ fn a_quota_is_set_listed_shown_as_throttling_and_removed() {
         listed.contains("20.0 KiB/s") && listed.contains("500%") && listed.contains("(default)"),
         "{listed}"
     );
-    success_output(&run_with(&console, "produce t -X client.id=job", &"v".repeat(230_000)));
+    // The throttle is longer than the node has been running, but only its elapsed part counts.
+    console.run("topic create t");
+    let mut connection = ConnectionOptions::new("job")
+        .connect(console.cluster.nodes[0].port)
+        .unwrap();
+    let batch = batches::keyless(Timestamp(0), &vec![b'v'; 1_000_000]);
+    assert!(
+        connection
+            .call(9, &requests::produce("t", 0, batch, 1, 5000))
+            .unwrap()
+            .throttle_time_ms
+            > 30_000
+    );
     for by in ["client", "topic"] {
-        let top = read_json(&console, &format!("top --by {by}"));
-        assert!(top["rows"][0]["throttledPercent"].as_f64() > Some(0.0), "{top}");
+        let top = read_json(&console, &format!("top --by {by} --sort throttled"));
+        let percent = top["rows"][0]["throttledPercent"].as_f64().unwrap();
+        assert!(0.0 < percent && percent <= 100.0, "{top}");
     }
+    console.run("quota set --user a --consume 1MiB/s");
+    eventually("the user's quota is listed", || {
+        console.run("quota list").contains("1.0 MiB/s").then_some(())
+    });
+    let printed = combined_output(
+        &run_with(&console, "quota set --client-id other --consume 1KiB/s", ""),
+        true,
+    );
+    assert!(
+        printed.contains("consume=1.0 KiB/s for client-id other") && printed.contains("that of user a"),
+        "{printed}"
+    );
     console.run("quota remove --client-id job produce");
     eventually("one limit remains", || {
         (column(&read_json(&console, "quota list")["quotas"], "limits")[0] == r#"{"request_percentage":500.0}"#)
@@ -229,10 +255,34 @@ fn every_view_names_a_broker_that_it_lacks() {
     );
     let note = "Not counted: broker 3, because it is fenced.";
     console.get("/clients").check(200, &[note]);
+    assert!(console.run("topic list").trim_end().ends_with('?'));
     for (line, is_success) in [("top", false), ("topic list", true)] {
         assert!(
             combined_output(&run_with(&console, line, ""), is_success).contains(note),
             "{line}"
         );
     }
+}
+
+#[test]
+fn a_requested_election_is_credited_to_its_client() {
+    let console = start_cluster("auto.leader.rebalance.enable=false");
+    console.run("topics --create --topic t --replica-assignment 1:2");
+    let plan = console.dir.path().join("plan.json");
+    std::fs::write(
+        &plan,
+        r#"{"version":1,"partitions":[{"topic":"t","partition":0,"replicas":[2,1]}]}"#,
+    )
+    .unwrap();
+    console.run(&format!(
+        "reassign-partitions --execute --reassignment-json-file {}",
+        plan.display()
+    ));
+    console.run("leader-election --election-type preferred --topic t --partition 0");
+    eventually("the election has a requester", || {
+        let rows = console.get("/changes").rows();
+        rows.iter()
+            .any(|row| row[2].contains("changed leader") && row[3].contains("ANONYMOUS"))
+            .then_some(())
+    });
 }

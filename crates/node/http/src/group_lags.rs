@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use klamm_channels::BrokerChannels;
 use klamm_client::{ClientError, GroupPosition, UnreadRecords, fetch_group_positions};
-use klamm_io::metrics::{Collect, Labels, Sample};
+use klamm_io::metrics::{Collect, GROUP_LABEL_BYTES_MAX, Labels, Sample};
 use klamm_io::{Io, Monotonic, time};
 use klamm_quorum::MetadataCache;
 use klamm_types::NodeId;
@@ -99,7 +99,7 @@ impl Collect for GroupLags {
         /// of the offsets.
         type Sums = (Option<i64>, i64);
         let latest = self.latest.lock();
-        let is_exported = |lag: &&GroupLag| lag.position.group.len() <= GROUP_ID_BYTES_MAX;
+        let is_exported = |lag: &&GroupLag| lag.position.group.len() <= GROUP_LABEL_BYTES_MAX;
         let unknown = latest.as_ref().map_or(1, |all| {
             all.iter()
                 .filter(|lag| lag.unread.is_none() || !is_exported(lag))
@@ -162,9 +162,6 @@ async fn run_with_time_limit<F: Future>(work: F, is_disk_hung: &DiskHangCheck) -
 const EXPORTER: [&str; 3] = ["consumergroup", "topic", "partition"];
 const KMINION: [&str; 3] = ["group_id", "topic_name", "partition_id"];
 
-/// The maximum length of a group ID in the lag metrics. Groups with longer IDs are omitted, because the ID is repeated in
-/// four output lines per partition.
-const GROUP_ID_BYTES_MAX: usize = 512;
 /// How long computed lag is reused, so that concurrent or closely spaced scrapes share one computation.
 const CACHE_DURATION: Duration = Duration::from_secs(1);
 /// The time limit of a refresh. It is below the common scrape timeout of ten seconds.

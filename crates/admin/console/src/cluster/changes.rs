@@ -290,6 +290,8 @@ impl ChangeCollector<'_> {
         let mut first = None;
         let mut is_one_topic = true;
         let mut is_requested = false;
+        // The controller elects preferred leaders both periodically and on request.
+        let mut activity = "";
         for change in self.delta.changed_partitions() {
             let (Some(before), Some(after)) = (change.before, change.after) else {
                 continue;
@@ -318,6 +320,10 @@ impl ChangeCollector<'_> {
                 .zip(kinds)
                 .for_each(|(count, applies)| *count += usize::from(applies));
             is_requested |= is_moved && (after.is_reassigning() || is_cancelled || !before.is_reassigning());
+            if before.leader != after.leader && before.isr == after.isr && after.replicas.first() == Some(&after.leader)
+            {
+                activity = "Update";
+            }
             is_one_topic &= first.get_or_insert(change.topic).id == change.topic.id;
         }
         let nonzero = counts.iter().zip(PARTITION_EVENTS).filter(|(count, _)| **count > 0);
@@ -328,9 +334,11 @@ impl ChangeCollector<'_> {
             Some(topic) if is_one_topic && is_requested => {
                 self.add_requested(TOPIC, &topic.name, "Update", sentence.join(" "))
             }
-            Some(topic) if is_one_topic => self.add_automatic(TOPIC, topic.name.to_string(), "", sentence.join(" ")),
+            Some(topic) if is_one_topic => {
+                self.add_automatic(TOPIC, topic.name.to_string(), activity, sentence.join(" "))
+            }
             Some(_) if is_requested => self.add_requested(MULTIPLE_TOPICS, "", "Update", sentence.join(" ")),
-            Some(_) => self.add_automatic(MULTIPLE_TOPICS, String::new(), "", sentence.join(" ")),
+            Some(_) => self.add_automatic(MULTIPLE_TOPICS, String::new(), activity, sentence.join(" ")),
             None => {}
         }
     }

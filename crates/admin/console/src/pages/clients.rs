@@ -103,7 +103,7 @@ impl Scope<'_> {
                 @if let Some(since) = usage.since {
                     @if usage.rows.is_empty() { p.notice { "No clients found." } } @else { (self.listing(&usage, grouping, params, cluster.now())) }
                     p.faint {
-                        "The rates cover about " (UsageQuery::DEFAULT_WINDOW.as_secs()) " seconds, without replication. Clients are known since "
+                        "The rates cover about " (UsageQuery::WINDOW_MAX.as_secs()) " seconds, without replication. Clients are known since "
                         (time(since)) ", whether they have a group or not."
                     }
                 }

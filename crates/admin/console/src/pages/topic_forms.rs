@@ -253,6 +253,9 @@ async fn deletion_form(console: &Console, visitor: &Visitor, topic: &TopicImage,
             " will be deleted permanently, along with all committed offsets for this topic."
         }
         (readers)
+        @if Section::Clients.is_open_to(visitor) {
+            p.prose { "Writers, and readers without a group, are among " a href=(topic_url(&topic.name, "/clients")) { "the topic's clients" } "." }
+        }
         (confirmation_form(topic, "Delete the topic"))
     };
     topic::topic_layout(&console.cluster, visitor, topic, "/delete", body)

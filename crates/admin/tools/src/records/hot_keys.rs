@@ -28,6 +28,9 @@ pub(crate) async fn sample_keys(
     let client = &session.admin.client;
     let busy = rates.iter().filter(|(_, rate)| **rate > 0.0);
     let partitions = Vec::from_iter(busy.clone().map(|(index, _)| TopicPartition::new(topic, *index)));
+    if partitions.is_empty() {
+        return Ok(Vec::new());
+    }
     let mut ranges = list_ranges(client, &partitions, IsolationLevel::ReadUncommitted).await?;
     let total_rate: f64 = rates.values().sum();
     let seconds = window.as_secs_f64().min(RECORDS_MAX / total_rate);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_client::{Admin, ClientError, GroupPosition, Rebalance};
+use klamm_client::{Admin, ClientError, Rebalance};
 use klamm_protocol::messages::list_groups_response::ListedGroup;
 use klamm_types::TopicPartition;
 use serde_json::{Value, json};
@@ -48,7 +48,12 @@ struct Member {
 pub(super) async fn run(args: &Actions<Action>, session: &Session, terminal: &mut Terminal<'_>) -> Outcome {
     let admin = &session.admin;
     let output = &mut Output::new(terminal, args.json);
-    let mut groups = admin.list_groups(&[], &[]).await?;
+    let names = match &args.action {
+        Action::List => &[],
+        Action::Describe { names } | Action::Delete { names, .. } => &names[..],
+        Action::Seek(args) => std::slice::from_ref(&args.name),
+    };
+    let mut groups = admin.find_groups(&names.iter().map(String::as_str).collect()).await?;
     groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
     let find_all = |names: &[String]| {
         names
@@ -97,12 +102,20 @@ async fn describe(admin: &Admin, groups: &[&ListedGroup], output: &mut Output<'_
         share_state_topic::warn_if_blocked(&admin.client, output.terminal).await?;
     }
     let lags = lag::fetch_lags(admin, &groups.iter().map(|group| group.group_id.as_str()).collect()).await?;
+    let uncommitted = lag::fetch_uncommitted(admin, &lags).await?;
     let mut items = Vec::new();
     let mut sections = Vec::new();
     for group in groups {
         let own = lags.iter().filter(|lag| *lag.position.group == *group.group_id);
-        let mut offsets = BTreeMap::from_iter(own.clone().map(|lag| (lag.position.partition.clone(), lag.to_json())));
-        offsets.extend(list_uncommitted(admin, &Vec::from_iter(own.map(|lag| lag.position.clone()))).await?);
+        let mut offsets = BTreeMap::from_iter(own.map(|lag| (lag.position.partition.clone(), lag.to_json())));
+        for (position, end) in uncommitted
+            .iter()
+            .filter(|(position, _)| *position.group == *group.group_id)
+        {
+            let mut row = lag::unknown_to_json(&position.group, &position.partition);
+            row["logEndOffset"] = json!(end);
+            offsets.insert(position.partition.clone(), row);
+        }
         let mut item = to_json(group, &fetch_members(admin, group).await?, offsets);
         let rebalances = admin.rebalances(&group.group_id).await?;
         item["rebalances"] = json!(rebalances);
@@ -123,34 +136,6 @@ async fn describe(admin: &Admin, groups: &[&ListedGroup], output: &mut Output<'_
     output.print("groups", &items, &sections)?;
     lag::explain_figures(&lags, output.terminal)?;
     lag::missing_lag_message(&lags, &BTreeSet::new()).map_or(Ok(()), |message| Err(Failure::Message(message)))
-}
-
-/// Returns a row for each partition of the group's topics that has records, but no committed offset.
-async fn list_uncommitted(
-    admin: &Admin,
-    positions: &[GroupPosition],
-) -> Result<Vec<(TopicPartition, Value)>, ClientError> {
-    let mut topics = Vec::from_iter(positions.iter().map(|position| position.partition.topic.to_string()));
-    topics.dedup();
-    let topics = admin.client.metadata(Some(&topics)).await?.topics;
-    let count = |name: &str| {
-        topics
-            .iter()
-            .find(|topic| topic.name.as_deref() == Some(name))
-            .map_or(0, |topic| topic.partitions.len())
-    };
-    let uncommitted = GroupPosition::find_uncommitted(positions, count);
-    let unread = admin.client.unread(&uncommitted).await?;
-    let to_row = |position: &GroupPosition| {
-        let mut row = lag::unknown_to_json(&position.group, &position.partition);
-        row["logEndOffset"] = json!(position.find_in(&unread).ok().map(|found| found.end_offset));
-        (position.partition.clone(), row)
-    };
-    Ok(uncommitted
-        .iter()
-        .filter(|position| position.may_have_records(&unread))
-        .map(to_row)
-        .collect())
 }
 
 fn format_rebalance(rebalance: &Rebalance) -> Value {

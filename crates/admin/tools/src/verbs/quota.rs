@@ -127,12 +127,41 @@ pub(super) async fn run(args: &Actions<Action>, session: &Session, terminal: &mu
         bail!("Connections are limited per address, and everything else per user or client ID. Nothing was changed.");
     }
     session.name_profile(output.terminal)?;
-    let change = client_quotas::to_change(&entity, changes.into_iter());
+    let change = client_quotas::to_change(&entity, changes.iter().copied());
     let mut results = client_quotas::alter(&session.admin, vec![change], false).await?;
     let result = results
         .pop_first()
         .map_or(Err(ClientError::Closed), |(_, result)| result);
-    output.print_results(done, "quota of", vec![(client_quotas::describe(&entity), result)])
+    let limits = LIMITS.iter().filter_map(|(name, key)| {
+        let (_, value) = changes.iter().find(|(changed, _)| changed == key)?;
+        Some(value.map_or(name.to_string(), |value| format!("{name}={}", format_limit(key, value))))
+    });
+    let subject = format!(
+        "{} for {}",
+        Vec::from_iter(limits).join(", "),
+        client_quotas::describe(&entity)
+    );
+    output.print_results(done, "quota", vec![(subject, result)])?;
+    let set = Vec::from_iter(changes.iter().filter_map(|(key, value)| value.map(|_| *key)));
+    if !set.is_empty() && !entity.contains_key("user") {
+        warn_of_user_quotas(session, &set, output.terminal).await?;
+    }
+    Ok(())
+}
+
+/// Names a user quota that overrides one of the limits `keys` of a client ID.
+async fn warn_of_user_quotas(session: &Session, keys: &[&str], terminal: &mut Terminal<'_>) -> Outcome {
+    // Setting a quota does not need the permission to read them.
+    let quotas = client_quotas::read(&session.admin).await.unwrap_or_default();
+    let overriding = quotas
+        .iter()
+        .find(|(entity, limits)| entity.keys().eq(["user"]) && keys.iter().any(|key| limits.contains_key(*key)));
+    let Some((entity, _)) = overriding else { return Ok(()) };
+    terminal.error_line(printable(&format!(
+        "A user's quota, such as that of {}, applies instead of a client ID's. To limit a client of such a user, add --user.",
+        client_quotas::describe(entity)
+    )))?;
+    Ok(())
 }
 
 fn list(quotas: &BTreeMap<QuotaEntity, BTreeMap<String, f64>>, output: &mut Output<'_, '_>) -> Outcome {

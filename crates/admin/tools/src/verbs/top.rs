@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use klamm_channels::{ClusterUsage, Grouping, Usage, UsageKey, UsageQuery};
 use klamm_client::{Admin, ClientError};
-use klamm_io::time;
+use klamm_io::{Monotonic, time};
 use serde_json::{Value, json};
 
 use super::output::{Columns, format_section, format_table};
@@ -24,8 +24,11 @@ pub(super) struct TopArgs {
     /// Count only this topic, and also show its partitions and its hottest keys
     #[arg(long, value_name = "TOPIC")]
     topic: Option<String>,
+    /// The order of the rows; the load is the bytes plus 1 kB per request
+    #[arg(long, value_name = "RATE", default_value = "load", value_parser = one_of(ORDERS))]
+    sort: Rate,
     /// The period of the rates, from 10s to 60s
-    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = seconds)]
+    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = seconds)]
     window: Duration,
     /// The number of rows; the rest is summed up
     #[arg(short = 'n', long, value_name = "COUNT", default_value_t = 20)]
@@ -38,12 +41,14 @@ pub(super) struct TopArgs {
     json: bool,
 }
 
+type Rate = fn(&Usage) -> f64;
+
 pub(super) async fn run(args: &TopArgs, session: &Session, terminal: &mut Terminal<'_>) -> Outcome {
     if !(Duration::from_secs(10)..=UsageQuery::WINDOW_MAX).contains(&args.window) {
         bail!("--window must be from 10s to 60s. For longer periods, use the metrics klamm_user_*.");
     }
     if args.once || args.json || !terminal.handles_signals || !stdout().is_terminal() {
-        let view = View::read(args, session, terminal).await?;
+        let view = View::read(args, &mut None, session, terminal).await?;
         terminal.print_checked(if args.json {
             format!("{}\n", view.to_json(args))
         } else {
@@ -53,9 +58,10 @@ pub(super) async fn run(args: &TopArgs, session: &Session, terminal: &mut Termin
     }
     let mut signals = terminal.listen_for_signals()?;
     let mut is_first = true;
+    let mut sample = None;
     let refresh = async {
         loop {
-            let text = match View::read(args, session, terminal).await {
+            let text = match View::read(args, &mut sample, session, terminal).await {
                 Ok(view) => format!("{}\n{}", view.to_text(args), view.usage.describe_uncounted().join("\n")),
                 Err(failure) if is_first => return Err(failure),
                 Err(failure) => failure.to_string(),
@@ -77,16 +83,26 @@ pub(super) async fn query_usage(admin: &Admin, query: &UsageQuery) -> Result<Clu
     Ok(query.send(&admin.client, &brokers).await)
 }
 
+struct KeySample {
+    at: Monotonic,
+    keys: Result<Vec<(Option<String>, f64)>, String>,
+}
+
 struct View {
     usage: ClusterUsage,
-    partitions: Value,
+    partitions: Vec<Value>,
     keys: Value,
     /// The reason why the keys were not sampled.
     key_error: Option<String>,
 }
 
 impl View {
-    async fn read(args: &TopArgs, session: &Session, terminal: &mut Terminal<'_>) -> Result<Self, Failure> {
+    async fn read(
+        args: &TopArgs,
+        sample: &mut Option<KeySample>,
+        session: &Session,
+        terminal: &mut Terminal<'_>,
+    ) -> Result<Self, Failure> {
         let topics = Vec::from_iter(args.topic.clone());
         let found = topic::find(&session.admin, &topics, false).await?;
         let query = UsageQuery {
@@ -103,6 +119,9 @@ impl View {
         usage
             .rows
             .retain(|(_, usage)| usage.weight() > 0.0 || usage.throttled > 0.0);
+        usage
+            .rows
+            .sort_by(|(_, a), (_, b)| (args.sort)(b).total_cmp(&(args.sort)(a)));
         let mut rates = Vec::new();
         for partition in found.iter().flat_map(|topic| &topic.partitions) {
             let is_counted =
@@ -111,25 +130,34 @@ impl View {
             rates.push((partition.partition_index, is_counted.then_some(rate)));
         }
         rates.sort_by(|a, b| b.1.unwrap_or(-1.0).total_cmp(&a.1.unwrap_or(-1.0)).then(a.0.cmp(&b.0)));
-        let mut keys = Ok(Vec::new());
-        if let Some(topic) = &args.topic {
-            keys = Box::pin(sample_keys(session, topic, &usage.partitions, args.window, terminal)).await;
+        let now = terminal.io.clock.monotonic();
+        // Reading the sample is traffic too, so it is not repeated for each refresh.
+        if let Some(topic) = &args.topic
+            && sample.as_ref().is_none_or(|sample| now.since(sample.at) >= args.window)
+        {
+            let keys = Box::pin(sample_keys(session, topic, &usage.partitions, args.window, terminal)).await;
+            *sample = Some(KeySample {
+                at: now,
+                keys: keys.map_err(|failure| failure.to_string()),
+            });
         }
+        let keys = sample.as_ref().map(|sample| &sample.keys);
         let to_key = |(key, share): &(Option<String>, f64)| json!({"key": key, "percent": 100.0 * share});
         Ok(Self {
             usage,
             partitions: rates
                 .iter()
-                .map(|(index, rate)| json!({"partition": index, "recordsInPerSecond": rate}))
+                .map(|(index, rate)| json!({"partition": index, "offsetsPerSecond": rate}))
                 .collect(),
             keys: keys
-                .iter()
+                .into_iter()
+                .flatten()
                 .flatten()
                 .take(KEYS_SHOWN)
                 .filter(|(_, share)| *share >= HOT_SHARE_MIN)
                 .map(to_key)
                 .collect(),
-            key_error: keys.err().map(|failure| failure.to_string()),
+            key_error: keys.and_then(|keys| keys.clone().err()),
         })
     }
 
@@ -181,21 +209,19 @@ impl View {
             row
         };
         let rows = Vec::from_iter(self.rows(args.limit).iter().map(format_row));
-        let partitions = self
-            .partitions
-            .as_array()
-            .into_iter()
-            .flatten()
-            .take(args.limit)
-            .cloned()
-            .collect();
+        let partitions = self.partitions.iter().take(args.limit).cloned().collect();
+        let omitted = self.partitions.len().saturating_sub(args.limit);
         let sections = [
             format_table(&[names, RATES].concat(), &rows),
             format_section(PARTITIONS, &partitions),
+            (omitted > 0)
+                .then(|| format!("{omitted} quieter partitions are not shown.\n"))
+                .into_iter()
+                .collect(),
             format_section(KEYS, &self.keys),
             self.key_error
                 .iter()
-                .map(|reason| format!("The keys were not sampled. {reason}\n"))
+                .map(|reason| format!("The keys were not sampled, which needs Read on the topic. {reason}\n"))
                 .collect(),
         ];
         Vec::from_iter(sections.into_iter().filter(|text| !text.is_empty())).join("\n")
@@ -243,6 +269,15 @@ fn name_columns(grouping: Grouping) -> Columns<'static> {
     }
 }
 
+const ORDERS: [(&str, Rate); 7] = [
+    ("load", Usage::weight),
+    ("in", |usage| usage.bytes_in),
+    ("out", |usage| usage.bytes_out),
+    ("records", |usage| usage.records_in),
+    ("requests", |usage| usage.requests),
+    ("errors", |usage| usage.errors),
+    ("throttled", |usage| usage.throttled),
+];
 const RATES: Columns<'_> = &[
     ("IN/S", "bytesInPerSecond"),
     ("OUT/S", "bytesOutPerSecond"),
@@ -251,7 +286,7 @@ const RATES: Columns<'_> = &[
     ("ERRORS/S", "errorsPerSecond"),
     ("THROTTLED", "throttledPercent"),
 ];
-const PARTITIONS: Columns<'_> = &[("PARTITION", "partition"), ("RECORDS-IN/S", "recordsInPerSecond")];
+const PARTITIONS: Columns<'_> = &[("PARTITION", "partition"), ("OFFSETS/S", "offsetsPerSecond")];
 const KEYS: Columns<'_> = &[("KEY", "key"), ("PERCENT", "percent")];
 const HOT_SHARE_MIN: f64 = 0.01;
 const KEYS_SHOWN: usize = 5;
@@ -259,4 +294,5 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 pub(super) const EXAMPLES: &str = "Examples:
   klamm top
   klamm top --by user --once
+  klamm top --sort errors
   klamm top --topic orders";

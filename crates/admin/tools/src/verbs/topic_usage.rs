@@ -30,7 +30,8 @@ pub(super) async fn print_list(admin: &Admin, mut items: Vec<Value>, output: &mu
         let mut row = item.clone();
         (item["sizeBytes"], row["sizeBytes"]) = (json!(size), json!(size.map(|size| ByteSize(size).to_string())));
         for (field, time) in [("lastWriteAt", used.last_write), ("lastReadAt", used.last_read)] {
-            (item[field], row[field]) = (json!(time), json!(time.map(|ms| format_age(ms, now_ms))));
+            let unknown = (!usage.uncounted.is_empty()).then(|| "?".to_owned());
+            (item[field], row[field]) = (json!(time), json!(time.map(|ms| format_age(ms, now_ms)).or(unknown)));
         }
         item["usageKnownSince"] = json!(usage.since.filter(|_| usage.uncounted.is_empty()));
         rows.push(row);

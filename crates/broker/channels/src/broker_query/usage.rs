@@ -67,7 +67,7 @@ pub struct Usage {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct UsageReport {
     pub rows: Vec<(UsageKey, Usage)>,
-    /// If the query names one topic, the records per second of the partitions that this broker leads.
+    /// If the query names one topic, the offsets per second of the partitions that this broker leads.
     pub partitions: BTreeMap<i32, f64>,
     /// When the broker started to count.
     pub since: i64,
@@ -135,14 +135,13 @@ impl Usage {
 }
 
 impl UsageQuery {
-    pub const DEFAULT_WINDOW: Duration = Duration::from_secs(30);
     pub const WINDOW_MAX: Duration = Duration::from_secs(60);
 
     pub fn new(grouping: Grouping, topics: Vec<String>) -> Self {
         Self {
             grouping,
             topics,
-            window: Self::DEFAULT_WINDOW,
+            window: Self::WINDOW_MAX,
         }
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use klamm_coordinator::{GroupCoordinator, GroupGauges, RebalanceCounts};
 use klamm_io::Metrics;
-use klamm_io::metrics::{Collect, Labels, Metric, Sample};
+use klamm_io::metrics::{Collect, GROUP_LABEL_BYTES_MAX, Labels, Metric, Sample};
 
 use crate::shard::MetricValue;
 
@@ -35,7 +35,7 @@ pub(crate) fn metric_values(coordinator: &GroupCoordinator) -> Vec<MetricValue> 
     let mut values = gauge_values(&coordinator.gauges());
     let groups = coordinator
         .member_counts()
-        .filter(|(id, _)| id.len() <= GROUP_ID_BYTES_MAX);
+        .filter(|(id, _)| id.len() <= GROUP_LABEL_BYTES_MAX);
     values.extend(groups.map(|(id, count)| MetricValue {
         metric: &MEMBERS,
         labels: vec![("consumergroup", id.to_owned())],
@@ -62,6 +62,7 @@ fn gauge_values(gauges: &GroupGauges) -> Vec<MetricValue> {
         (&SESSIONS, gauges.sessions),
         (&DEFERRED_REBALANCES, gauges.deferred_rebalances),
         (&HELD_JOINS, gauges.held_joins),
+        (&REMEMBERED_REBALANCES, gauges.remembered_rebalances),
         (&DESCRIPTION_BYTES, gauges.description_bytes),
     ];
     let mut values = Vec::from(totals.map(|(metric, count)| MetricValue {
@@ -95,8 +96,6 @@ const TYPES: [(&str, &Metric, &Metric); 4] = [
     ("share", &SHARE_GROUPS, &SHARE_REBALANCES),
     ("streams", &STREAMS_GROUPS, &STREAMS_REBALANCES),
 ];
-/// A group with a longer ID has no series of its own.
-const GROUP_ID_BYTES_MAX: usize = 512;
 
 macro_rules! metrics {
     ($($constant:ident $name:literal $mbean:expr, $help:literal;)*) => {
@@ -111,6 +110,8 @@ metrics! {
         "Classic groups whose members keep their partitions until a member that is probably dead returns or expires";
     HELD_JOINS "klamm_group_held_joins" None,
         "New members that wait for the end of a deferred rebalance; at most 10,000 per group";
+    REMEMBERED_REBALANCES "klamm_group_rebalance_history_entries" None,
+        "Past rebalances held by this broker; at most 200 per partition of __consumer_offsets";
     DESCRIPTION_BYTES "klamm_streams_topology_description_bytes" None,
         "Bytes of streams topology descriptions held by this broker; at most 2 MiB per partition of __consumer_offsets";
     MEMBERS "kafka_consumergroup_members" None,

@@ -39,7 +39,7 @@ use crate::request::{
     ResponseBuffer, log_when_complete, loggable_client_id, peek_api_key,
 };
 use crate::session::{Session, visits_many_entries, visits_many_entries_on_broker};
-use crate::usage::{ConnectionUsage, Counts};
+use crate::usage::ConnectionUsage;
 
 /// The role that serves a listener's requests.
 #[derive(Clone)]
@@ -218,12 +218,7 @@ impl Apis {
         out.errors.drain(|api, error, count| match self {
             Self::Broker(broker) => {
                 broker.metrics.requests.count_error(api, error, count);
-                usage.iter().for_each(|usage| {
-                    usage.add(&Counts {
-                        errors: count,
-                        ..Counts::default()
-                    })
-                });
+                usage.iter().for_each(|usage| usage.count_errors(count));
             }
             Self::Controller(node) => node.requests.count_error(api, error, count),
         });

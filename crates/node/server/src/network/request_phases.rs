@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 
 use crate::metrics::{self, Striped};
 use crate::request::{Delay, SlowRequest, SlowRequestLog};
-use crate::usage::{ConnectionUsage, Counts};
+use crate::usage::ConnectionUsage;
 
 /// The request latencies of all connections of a node.
 #[derive(Debug)]
@@ -272,10 +272,7 @@ impl PhaseTimer {
         current.throttle_ms = u32::try_from(throttle_ms).unwrap_or(0);
         current.delay = delay;
         if let Some((usage, _)) = timer.client.as_ref().filter(|_| throttle_ms > 0) {
-            usage.add(&Counts {
-                throttle_ms: current.throttle_ms.into(),
-                ..Counts::default()
-            });
+            usage.throttle(Duration::from_millis(current.throttle_ms.into()));
         }
         if current.has_waited {
             current.replied = timer.now();

@@ -2,11 +2,14 @@
 
 use std::fmt;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use foldhash::fast::FixedState;
-use hashbrown::HashMap;
+use hashbrown::{HashMap, HashSet};
 use klamm_channels::UsageKey;
+use klamm_io::Monotonic;
 use klamm_types::Uuid;
 use parking_lot::Mutex;
 
@@ -30,6 +33,9 @@ pub(super) struct PendingUsage {
     software: Box<str>,
     total: Counts,
     topics: TopicCounts,
+    /// The part of a throttle that has not been counted yet, and the topics of the throttled request.
+    throttle: Option<Range<Monotonic>>,
+    throttled_topics: HashSet<Uuid, FixedState>,
 }
 
 pub(super) struct CollectedUsage {
@@ -77,9 +83,24 @@ impl ConnectionUsage {
         pending.total.requests += 1;
     }
 
-    /// Adds the errors and the throttling of responses.
-    pub(crate) fn add(&self, counts: &Counts) {
-        self.pending.lock().total.add(counts);
+    pub(crate) fn count_errors(&self, errors: u64) {
+        self.pending.lock().total.errors += errors;
+    }
+
+    /// Starts a throttle. It counts as the time passes, because it can be longer than the window of a rate.
+    pub(crate) fn throttle(&self, duration: Duration) {
+        let now = self.meter.clock.monotonic();
+        let mut pending = self.pending.lock();
+        pending.count_throttle(now);
+        let end = pending.throttle.as_ref().map_or(now, |earlier| earlier.end);
+        pending.throttle = Some(now..end.max(now.plus(duration)));
+    }
+
+    /// Lets the throttle that is about to start also count for these topics.
+    pub(crate) fn throttle_topics(&self, topics: impl Iterator<Item = Uuid>) {
+        let mut pending = self.pending.lock();
+        pending.count_throttle(self.meter.clock.monotonic());
+        pending.throttled_topics.extend(topics);
     }
 
     /// Adds to a topic's counts. Only its traffic also counts for the client, because one request can concern many topics.
@@ -109,7 +130,8 @@ impl PendingUsage {
     }
 
     /// Removes the counts. Returns `None` if there are none.
-    pub(super) fn take(&mut self) -> Option<CollectedUsage> {
+    pub(super) fn take(&mut self, now: Monotonic) -> Option<CollectedUsage> {
+        self.count_throttle(now);
         let client = self
             .client
             .as_ref()
@@ -119,6 +141,22 @@ impl PendingUsage {
             total: std::mem::take(&mut self.total),
             topics: std::mem::take(&mut self.topics),
         })
+    }
+
+    fn count_throttle(&mut self, now: Monotonic) {
+        let Some(Range { start, end }) = self.throttle.take() else {
+            return;
+        };
+        let elapsed_ms = now.min(end).since(start).as_millis() as u64;
+        self.total.throttle_ms += elapsed_ms;
+        for topic in &self.throttled_topics {
+            self.topics.entry(*topic).or_default().throttle_ms += elapsed_ms;
+        }
+        if now < end {
+            self.throttle = Some(start.plus(Duration::from_millis(elapsed_ms))..end);
+        } else {
+            self.throttled_topics = HashSet::default();
+        }
     }
 }
 

@@ -83,7 +83,7 @@ impl UsageMeter {
     }
 
     fn flush(&self, pending: &mut PendingUsage) {
-        if let Some(taken) = pending.take() {
+        if let Some(taken) = pending.take(self.clock.monotonic()) {
             self.table.lock().add(taken, self.clock.wall());
         }
     }
@@ -93,8 +93,8 @@ impl Collect for UsageMeter {
     fn collect(&self, samples: &mut Vec<Sample>) {
         self.collect_pending();
         let (users, rows) = {
-            let table = self.table.lock();
-            (table.users.clone(), table.client_rows())
+            let mut table = self.table.lock();
+            (table.users.read(), table.client_rows())
         };
         users.collect(&self.metadata.load().image.topics, samples);
         samples.push(Sample::count(&metrics::USAGE_ROWS, Vec::new(), rows));

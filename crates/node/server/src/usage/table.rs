@@ -234,7 +234,10 @@ mod tests {
     }
 
     fn report(table: &UsageTable, grouping: Grouping, seconds: u64) -> Vec<(UsageKey, Usage)> {
-        let query = UsageQuery::new(grouping, Vec::new());
+        let query = UsageQuery {
+            window: 3 * PERIOD,
+            ..UsageQuery::new(grouping, Vec::new())
+        };
         let snapshot = table.snapshot(&query, Monotonic(0).plus(Duration::from_secs(seconds)));
         snapshot.into_report(&query, &[], |_| Some("t")).rows
     }

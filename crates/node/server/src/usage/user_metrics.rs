@@ -18,10 +18,23 @@ pub(super) struct UserCounters {
 
 #[derive(Clone, Default)]
 struct UserSeries {
-    total: Counts,
-    /// The counts and the last active period of each topic. `None` stands for the topics beyond the limit.
-    topics: BTreeMap<Option<Uuid>, (Counts, u64)>,
+    total: Series,
+    /// `None` stands for the topics beyond the limit.
+    topics: BTreeMap<Option<Uuid>, Series>,
+}
+
+#[derive(Clone, Default)]
+struct Series {
+    counts: Counts,
     last_period: u64,
+    was_read: bool,
+}
+
+impl Series {
+    /// The first reading is zero, because Prometheus does not count a series' first value as an increase.
+    fn value(&self) -> Counts {
+        if self.was_read { self.counts } else { Counts::default() }
+    }
 }
 
 impl UserCounters {
@@ -33,15 +46,27 @@ impl UserCounters {
             OTHER
         };
         let series = self.users.entry(user.to_owned()).or_default();
-        series.last_period = period;
+        series.total.last_period = period;
         if topic.is_none() {
-            return series.total.add(counts);
+            return series.total.counts.add(counts);
         }
         let topic = topic.filter(|_| self.topic_count < TOPIC_SERIES_MAX || series.topics.contains_key(&topic));
         self.topic_count += usize::from(topic.is_some() && !series.topics.contains_key(&topic));
-        let (sum, last_period) = series.topics.entry(topic).or_default();
-        sum.add(counts);
-        *last_period = period;
+        let series = series.topics.entry(topic).or_default();
+        series.counts.add(counts);
+        series.last_period = period;
+    }
+
+    /// Returns a copy for one scrape.
+    pub(super) fn read(&mut self) -> Self {
+        let copy = self.clone();
+        for user in self.users.values_mut() {
+            user.topics
+                .values_mut()
+                .chain([&mut user.total])
+                .for_each(|series| series.was_read = true);
+        }
+        copy
     }
 
     /// Removes the series of deleted topics. While a limit is reached, it also removes the idle series.
@@ -51,8 +76,8 @@ impl UserCounters {
         self.users.retain(|_, series| {
             series
                 .topics
-                .retain(|topic, (_, last)| topic.is_none_or(&exists) && is_kept(*last));
-            is_kept(series.last_period)
+                .retain(|topic, series| topic.is_none_or(&exists) && is_kept(series.last_period));
+            is_kept(series.total.last_period)
         });
         self.topic_count = self
             .users
@@ -64,16 +89,14 @@ impl UserCounters {
     pub(super) fn collect(&self, topics: &TopicsImage, samples: &mut Vec<Sample>) {
         for (user, series) in &self.users {
             let labels = vec![("user", user.clone())];
+            let total = series.total.value();
             samples.extend([
-                Sample::counter(&metrics::USER_REQUESTS, labels.clone(), series.total.requests),
-                Sample::counter(&metrics::USER_ERRORS, labels.clone(), series.total.errors),
-                Sample::float_counter(
-                    &metrics::USER_THROTTLED,
-                    labels,
-                    series.total.throttle_ms as f64 / 1000.0,
-                ),
+                Sample::counter(&metrics::USER_REQUESTS, labels.clone(), total.requests),
+                Sample::counter(&metrics::USER_ERRORS, labels.clone(), total.errors),
+                Sample::float_counter(&metrics::USER_THROTTLED, labels, total.throttle_ms as f64 / 1000.0),
             ]);
-            for (topic, (counts, _)) in &series.topics {
+            for (topic, series) in &series.topics {
+                let counts = series.value();
                 let name = topic.map_or(Some(OTHER), |id| topics.get(id).map(|topic| topic.name.as_str()));
                 let Some(name) = name else { continue };
                 let labels = vec![("user", user.clone()), ("topic", name.to_owned())];
@@ -112,7 +135,7 @@ mod tests {
         }
         let sums = Vec::from_iter(counters.users.values().flat_map(|series| series.topics.values()));
         assert_eq!(sums.len(), TOPIC_SERIES_MAX + USERS_MAX + 1);
-        assert_eq!(sums.iter().map(|(sum, _)| sum.bytes_in).sum::<u64>(), 10_000);
+        assert_eq!(sums.iter().map(|series| series.counts.bytes_in).sum::<u64>(), 10_000);
         counters.expire(IDLE_PERIODS_MAX, |_| true);
         assert!(counters.users.is_empty());
     }

@@ -15,7 +15,6 @@ use crate::fetch_session::{FetchContext, TopicRef};
 use crate::handlers::current_leader::{CurrentLeader, report_leader};
 use crate::request::{RecordsSlot, ReplyTo, ResponseBuffer};
 use crate::session::Session;
-use crate::usage::Counts;
 
 /// The records of a response, which usually concern few partitions.
 type RecordsSlots = SmallVec<[RecordsSlot; 4]>;
@@ -54,16 +53,8 @@ pub(super) fn respond(session: &Session<'_>, mut fetch: Fetch, out: &mut Respons
         throttle_ms = broker.quotas.charge_fetch(*call, record_bytes(&fetched));
     }
     if throttle_ms > 0 {
-        let throttled = Counts {
-            throttle_ms: throttle_ms.unsigned_abs().into(),
-            ..Counts::default()
-        };
-        let mut partitions = Vec::from_iter(fetched.iter().filter_map(|one| one.partition.as_deref()));
-        partitions.sort_by_key(|partition| partition.topic_id());
-        partitions.dedup_by_key(|partition| partition.topic_id());
-        partitions
-            .into_iter()
-            .for_each(|partition| call.client.count_for_topic(partition, &throttled));
+        call.client
+            .count_throttle(fetched.iter().filter_map(|one| one.partition.as_deref()));
         fetched.clear();
         out.mute(throttle_ms);
     }

@@ -60,26 +60,20 @@ pub(super) fn write_response(request: &mut PendingProduce, out: &mut ResponseBuf
     }
 }
 
-/// Adds the errors and the throttle time to the usage of the request's topics.
+/// Adds the errors and the throttling to the usage of the request's topics.
 fn count_failures(request: &PendingProduce, throttle_ms: i32) {
-    let mut previous = None;
-    for append in request
-        .appends
-        .iter()
-        .filter(|append| append.reply.error_code != 0 || throttle_ms > 0)
-    {
-        let Some(partition) = &append.partition else { continue };
-        let is_first_of_topic = previous.replace(partition.topic_id()) != Some(partition.topic_id());
-        let counts = Counts {
-            errors: (append.reply.error_code != 0).into(),
-            throttle_ms: if is_first_of_topic {
-                throttle_ms.unsigned_abs().into()
-            } else {
-                0
-            },
-            ..Counts::default()
-        };
-        request.client.count_for_topic(partition, &counts);
+    let error = Counts {
+        errors: 1,
+        ..Counts::default()
+    };
+    let failed = request.appends.iter().filter(|append| append.reply.error_code != 0);
+    for partition in failed.filter_map(|append| append.partition.as_deref()) {
+        request.client.count_for_topic(partition, &error);
+    }
+    if throttle_ms > 0 {
+        request
+            .client
+            .count_throttle(request.appends.iter().filter_map(|append| append.partition.as_deref()));
     }
 }
 
