@@ -37,6 +37,10 @@ export async function startKlamm({ nodes = 1, topics = [], settings = {}, ...unk
   for (const name of Object.keys(unknown)) {
     throw new TypeError(`${name} is not an option of startKlamm; use nodes, topics or settings`);
   }
+  if (!Array.isArray(topics) || topics.some((topic) => typeof topic !== "string")) {
+    throw new TypeError(`topics must be an array of strings, such as ["orders:3"]`);
+  }
+  if (Array.isArray(settings)) throw new TypeError(`settings must be an object, such as { "num.partitions": 3 }`);
   const { exchange, close } = await spawnFixture([
     `--nodes=${nodes}`,
     ...topics.map((topic) => `--topic=${topic}`),
@@ -44,7 +48,11 @@ export async function startKlamm({ nodes = 1, topics = [], settings = {}, ...unk
   ]);
   const { bootstrapServers, schemaRegistryUrl } = await exchange();
   /** @type {(command: string) => (node: number) => Promise<void>} */
-  const control = (command) => async (node) => void (await exchange({ command, node }));
+  const control = (command) => async (node) => {
+    // A request without a node would apply to all nodes.
+    if (!Number.isInteger(node)) throw new TypeError(`the node must be a broker ID, such as 1, but is ${node}`);
+    await exchange({ command, node });
+  };
   return {
     brokers: bootstrapServers.split(","),
     bootstrapServers,

@@ -112,7 +112,7 @@ def test_the_first_test_of_the_manual_passes(language: str, passed: str, request
     [
         ("java", "mvn test", r"Tests run: \d\d+, Failures: 0, Errors: 0, Skipped: 0\n"),
         ("node", "node --test cluster.test.js", r"pass [1-9]\d*"),
-        ("go", "go test -v", r"first record: .*"),
+        ("go", "go test -v -bench . -benchtime 21x", r"first record: .*"),
     ],
 )
 def test_the_tests_of_the_package_pass(language: str, command: str, summary: str, request: pytest.FixtureRequest) -> None:

@@ -211,21 +211,24 @@ fn the_next_fixture_removes_the_directory_of_a_killed_one() {
     let running = Fixture::start(temporary.path(), "");
     let mut killed = Fixture::start(temporary.path(), "");
     killed.process.kill_and_wait().unwrap();
+    let directory = Path::new(killed.ready["dataDir"].as_str().unwrap()).parent().unwrap();
+    let saved = directory.with_extension("saved");
+    success_output(&Command::new("cp").arg("-R").args([directory, &saved]).output().unwrap());
     wait_until(|| !killed.has_running_node());
     let _next = Fixture::start(temporary.path(), "");
     let has_data = |fixture: &Fixture| Path::new(fixture.ready["dataDir"].as_str().unwrap()).exists();
-    assert!(has_data(&running) && !has_data(&killed));
+    assert!(has_data(&running) && !has_data(&killed) && saved.exists());
 }
 
 #[test]
-fn a_fixture_without_input_runs_until_a_signal() {
+fn a_signal_removes_the_fixture() {
     let temporary = tempfile::tempdir().unwrap();
     let mut command = command(
         temporary.path(),
         "--no-internal-topics --no-schema-registry --topic orders",
     );
     command.env("KAFKA_OPTS", "-Djava.security.auth.login.config=/missing");
-    let mut process = Process::spawn(command.stdin(Stdio::null()).stdout(Stdio::piped())).unwrap();
+    let mut process = Process::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped())).unwrap();
     let ready = read_response(&mut BufReader::new(process.stdout.take().unwrap()));
     assert_eq!(ready["schemaRegistryUrl"], Value::Null);
     let mut list = tool_command(ready["bootstrapServers"].as_str().unwrap(), "topics --list");
@@ -246,6 +249,7 @@ fn the_clients_listener_can_require_authentication() {
         "listener.security.protocol.map": "PLAINTEXT:SASL_PLAINTEXT",
         "listener.name.plaintext.plain.sasl.jaas.config": format!("{module} user_alice=\"secret\";"),
         "sasl.enabled.mechanisms": "PLAIN",
+        "super.users": "User:alice",
     });
     let response = fixture.request(&json!({"command": "start", "settings": settings}));
     assert!(response["pids"][0].is_number(), "{response}");
@@ -269,6 +273,16 @@ fn a_failed_start_names_its_cause_and_leaves_no_file() {
         ("--override listeners=PLAINTEXT://:1", "the fixture chooses the ports"),
         (missing_key_store, "node 1 exited during startup"),
         (missing_key_store, "key store password is not specified"),
+        (
+            "--override authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer --override super.users=User:a",
+            "let the clients authenticate",
+        ),
+        (
+            "--override offsets.topic.replication.factor=3",
+            "exceeds the number of nodes",
+        ),
+        ("--override cleanup.policy=compact", "Did you mean log.cleanup.policy?"),
+        ("--override KAFKA_NUM_PARTITIONS=2", "Did you mean num.partitions?"),
         ("--topic orders:0", "expected NAME or NAME:PARTITIONS"),
         ("--topic a --topic a:2", "the topic a is listed twice"),
         ("--topic a/b", "cannot create the topic 'a/b'"),
@@ -292,12 +306,42 @@ fn an_invalid_request_gets_an_error_and_changes_nothing() {
         (json!("kill"), "invalid request"),
         (json!({"command": "kill", "nodes": [1]}), "unknown field `nodes`"),
         (json!({"command": "kill", "node": 2}), "node 2 does not exist"),
-        (json!({"command": "start", "node": 1}), "node 1 is already running"),
+        (
+            json!({"command": "start", "node": 1, "settings": {"num.partitions": "x"}}),
+            "node 1 is already running",
+        ),
     ] {
         let response = fixture.request(&request);
         response["error"].as_str().unwrap().assert_contains(expected);
     }
+    fixture.process.stdin.as_mut().unwrap().write_all(b"\xff\n").unwrap();
+    assert!(read_response(&mut fixture.responses)["error"].is_string());
     assert_eq!(fixture.request(&json!({"command": "status"})), fixture.ready);
+    fixture.control("kill", None);
+    assert_eq!(fixture.control("start", None), [true]);
     let log = fixture.request(&json!({"command": "log"}));
     log["log"].as_str().unwrap().assert_contains("Starting Klamm");
+}
+
+#[test]
+fn the_next_start_reports_a_node_that_has_failed_without_a_majority() {
+    let temporary = tempfile::tempdir().unwrap();
+    let mut fixture = Fixture::start(temporary.path(), "--nodes 3 --stopped");
+    let settings = json!({"listener.security.protocol.map": "PLAINTEXT:SSL", "ssl.keystore.location": "missing.jks"});
+    fixture.request(&json!({"command": "start", "node": 1, "settings": settings}));
+    wait_until(|| fixture.request(&json!({"command": "status"}))["pids"][0].is_null());
+    let response = fixture.request(&json!({"command": "start", "node": 2, "settings": {}}));
+    response["error"]
+        .as_str()
+        .unwrap()
+        .assert_contains("node 1 exited during startup");
+}
+
+#[test]
+fn a_node_exits_if_its_supervisor_has_already_gone() {
+    let result = run_with_input(
+        klamm().args(words("dev --member missing.properties --supervisor 1")),
+        "",
+    );
+    failure_output(&result).assert_contains("the supervising process 1 has exited");
 }

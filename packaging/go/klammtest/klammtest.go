@@ -17,6 +17,8 @@ import (
 	"testing"
 )
 
+const logBytesMax = 8192
+
 // An Option configures a cluster.
 type Option struct{ arguments []string }
 
@@ -41,14 +43,13 @@ func Setting(key, value string) Option {
 
 // A Cluster is a set of nodes with the broker IDs 1, 2, and so on. Its addresses stay the same when a node restarts.
 //
-// A method that fails calls Fatal on the test that started the cluster.
+// A method that fails calls Fatal on the test that it is given, so subtests can share a cluster.
 type Cluster struct {
 	// Brokers has the address of each node, in the order of their IDs.
 	Brokers []string
 	// SchemaRegistryURLs has the registry's URL on each node. It is empty if the registry is off.
 	SchemaRegistryURLs []string
 
-	tb        testing.TB
 	process   *exec.Cmd
 	stderr    bytes.Buffer
 	mutex     sync.Mutex
@@ -69,47 +70,72 @@ type response struct {
 }
 
 // Start returns a new cluster that is ready for clients. The cluster is removed when the test ends, or when the test
-// process dies.
+// process dies. If the test has failed, it logs the end of the nodes' output.
 func Start(tb testing.TB, options ...Option) *Cluster {
 	tb.Helper()
+	cluster, err := New(options...)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	tb.Cleanup(func() {
+		defer cluster.Close()
+		if tb.Failed() {
+			received, _ := cluster.exchange(request{Command: "log"})
+			tb.Log("The end of Klamm's log:\n" + received.Log[max(0, len(received.Log)-logBytesMax):])
+		}
+	})
+	return cluster
+}
+
+// New is like Start, for a cluster that the tests of a package share. Call it in TestMain, and defer Close.
+func New(options ...Option) (*Cluster, error) {
 	arguments := []string{"dev", "--fixture"}
 	for _, option := range options {
 		arguments = append(arguments, option.arguments...)
 	}
-	cluster := &Cluster{tb: tb, process: exec.Command(cmp.Or(os.Getenv("KLAMM_BIN"), "klamm"), arguments...)}
+	cluster := &Cluster{process: exec.Command(cmp.Or(os.Getenv("KLAMM_BIN"), "klamm"), arguments...)}
 	if err := cluster.spawn(); err != nil {
-		tb.Fatalf("cannot run klamm: %v. %s", err, installationAdvice())
+		return nil, fmt.Errorf("cannot run klamm: %w. %s", err, installationAdvice())
 	}
-	tb.Cleanup(cluster.close)
-	ready := cluster.receive()
+	ready, err := cluster.receive()
+	if err != nil {
+		return nil, err
+	}
 	isComma := func(character rune) bool { return character == ',' }
 	cluster.Brokers = strings.FieldsFunc(ready.BootstrapServers, isComma)
 	cluster.SchemaRegistryURLs = strings.FieldsFunc(ready.SchemaRegistryURL, isComma)
-	return cluster
+	return cluster, nil
+}
+
+// Close removes the cluster and its data.
+func (c *Cluster) Close() {
+	// Both calls fail if the process has already exited.
+	_ = c.process.Process.Signal(syscall.SIGTERM)
+	_ = c.process.Wait()
 }
 
 // Kill ends a node as a crash would.
-func (c *Cluster) Kill(node int) {
-	c.tb.Helper()
-	c.send(request{"kill", &node})
+func (c *Cluster) Kill(tb testing.TB, node int) {
+	tb.Helper()
+	c.send(tb, request{"kill", &node})
 }
 
 // Stop shuts a node down cleanly.
-func (c *Cluster) Stop(node int) {
-	c.tb.Helper()
-	c.send(request{"stop", &node})
+func (c *Cluster) Stop(tb testing.TB, node int) {
+	tb.Helper()
+	c.send(tb, request{"stop", &node})
 }
 
 // Restart starts a killed or stopped node, and waits until its replicas are in sync.
-func (c *Cluster) Restart(node int) {
-	c.tb.Helper()
-	c.send(request{"start", &node})
+func (c *Cluster) Restart(tb testing.TB, node int) {
+	tb.Helper()
+	c.send(tb, request{"start", &node})
 }
 
 // Log returns the output of all nodes.
-func (c *Cluster) Log() string {
-	c.tb.Helper()
-	return c.send(request{Command: "log"}).Log
+func (c *Cluster) Log(tb testing.TB) string {
+	tb.Helper()
+	return c.send(tb, request{Command: "log"}).Log
 }
 
 func (c *Cluster) spawn() error {
@@ -127,8 +153,16 @@ func (c *Cluster) spawn() error {
 	return c.process.Start()
 }
 
-func (c *Cluster) send(message request) response {
-	c.tb.Helper()
+func (c *Cluster) send(tb testing.TB, message request) response {
+	tb.Helper()
+	received, err := c.exchange(message)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	return received
+}
+
+func (c *Cluster) exchange(message request) (response, error) {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
 	// A write fails only if the process has exited, which receive reports with the cause.
@@ -136,23 +170,16 @@ func (c *Cluster) send(message request) response {
 	return c.receive()
 }
 
-func (c *Cluster) receive() response {
-	c.tb.Helper()
+func (c *Cluster) receive() (response, error) {
 	var received response
 	if err := c.responses.Decode(&received); err != nil {
-		c.close()
-		c.tb.Fatalf("klamm has exited (%v): %s", c.process.ProcessState, cmp.Or(c.stderr.String(), err.Error()))
+		c.Close()
+		return received, fmt.Errorf("klamm has exited (%v): %s", c.process.ProcessState, cmp.Or(c.stderr.String(), err.Error()))
 	}
 	if received.Error != "" {
-		c.tb.Fatal("klamm: " + received.Error)
+		return received, fmt.Errorf("klamm: %s", received.Error)
 	}
-	return received
-}
-
-func (c *Cluster) close() {
-	// Both calls fail if the process has already exited.
-	_ = c.process.Process.Signal(syscall.SIGTERM)
-	_ = c.process.Wait()
+	return received, nil
 }
 
 func installationAdvice() string {

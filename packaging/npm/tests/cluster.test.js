@@ -48,7 +48,9 @@ test("concurrent requests get their own responses", async () => {
 test("a failure names its cause", async () => {
   await assert.rejects(startKlamm({ settings: { "num.partitions": "many" } }), /Invalid value many/);
   await assert.rejects(startKlamm({ topic: ["orders"] }), /topic is not an option/);
+  await assert.rejects(startKlamm({ topics: "orders" }), /must be an array/);
   const kafka = await startKlamm();
+  await assert.rejects(kafka.kill(), /must be a broker ID/);
   await kafka.close();
   await kafka.close();
   await assert.rejects(kafka.kill(1), /the cluster is closed/);

@@ -161,7 +161,7 @@ class Broker:
             if not line:
                 cause = process.stderr.read()
                 self.close()
-                raise KlammError(f"klamm has exited: {cause}")
+                raise KlammError(f"klamm has exited with status {process.returncode}. {cause}".strip())
         response: dict[str, Any] = json.loads(line)
         if "error" in response:
             raise KlammError(response["error"])

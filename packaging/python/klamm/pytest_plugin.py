@@ -1,11 +1,11 @@
 """The pytest fixtures `klamm_broker` and `klamm_session_broker`. pytest loads this module through its entry point."""
 
-from collections.abc import Generator, Iterator, Mapping
+from collections.abc import Generator, Iterator, Mapping, Sequence
 from typing import Any
 
 import pytest
 
-from .broker import Broker
+from .broker import Broker, KlammError
 
 _FIXTURES = ("klamm_broker", "klamm_session_broker")
 _LOG_LINES_MAX = 100
@@ -15,17 +15,33 @@ def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "klamm(config, nodes, topics): options of the fixture klamm_broker")
 
 
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    used = set(_FIXTURES).intersection(getattr(item, "fixturenames", ()))
+    marks = [marker for marker in item.own_markers if marker.name == "klamm"]
+    if marks and used == {"klamm_session_broker"}:
+        advice = "the marker klamm does not apply to klamm_session_broker; override klamm_config or klamm_topics"
+        item.warn(pytest.PytestWarning(advice))
+
+
 @pytest.fixture(scope="session")
 def klamm_config() -> Mapping[str, object]:
     """Broker properties for both broker fixtures. Override this fixture in conftest.py."""
     return {}
 
 
+@pytest.fixture(scope="session")
+def klamm_topics() -> Sequence[str]:
+    """The topics of both broker fixtures, such as `["orders:3"]`. Override this fixture in conftest.py."""
+    return []
+
+
 @pytest.fixture
-def klamm_broker(request: pytest.FixtureRequest, klamm_config: Mapping[str, object]) -> Iterator[Broker]:
+def klamm_broker(
+    request: pytest.FixtureRequest, klamm_config: Mapping[str, object], klamm_topics: Sequence[str]
+) -> Iterator[Broker]:
     """A new, empty Kafka broker for one test. Connect to its `bootstrap_servers` and `schema_registry_url`."""
     config = dict(klamm_config)
-    options: dict[str, Any] = {}
+    options: dict[str, Any] = {"topics": klamm_topics}
     # Apply the marker that is closest to the test last, so that it overrides those of the class and the module.
     for marker in reversed(list(request.node.iter_markers("klamm"))):
         marker_config, marker_options = _split_marker(*marker.args, **marker.kwargs)
@@ -36,9 +52,9 @@ def klamm_broker(request: pytest.FixtureRequest, klamm_config: Mapping[str, obje
 
 
 @pytest.fixture(scope="session")
-def klamm_session_broker(klamm_config: Mapping[str, object]) -> Iterator[Broker]:
+def klamm_session_broker(klamm_config: Mapping[str, object], klamm_topics: Sequence[str]) -> Iterator[Broker]:
     """A Kafka broker that all tests share. With pytest-xdist, each worker has its own."""
-    with Broker(klamm_config) as broker:
+    with Broker(klamm_config, topics=klamm_topics) as broker:
         yield broker
 
 
@@ -50,7 +66,10 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any]:
     for name in _FIXTURES:
         broker = fixtures.get(name)
         if report.failed and isinstance(broker, Broker):
-            lines = broker.log.splitlines()[-_LOG_LINES_MAX:]
+            try:
+                lines = broker.log.splitlines()[-_LOG_LINES_MAX:]
+            except KlammError as error:
+                lines = [str(error)]
             report.sections.append((f"Captured log of {name}", "\n".join(lines)))
 
 

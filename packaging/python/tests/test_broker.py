@@ -148,6 +148,14 @@ def test_the_closest_configuration_applies_and_a_failure_shows_the_log(pytester:
         def klamm_config():
             return {"num.partitions": 1, "auto.create.topics.enable": False}
 
+        @pytest.fixture(scope="session")
+        def klamm_topics():
+            return ["shared"]
+
+        @pytest.mark.klamm(nodes=3)
+        def test_shared(klamm_session_broker):
+            assert "shared" in klamm_session_broker.run_tool("topics", "--list")
+
         @pytest.mark.klamm(config={"num.partitions": 3})
         def test_configuration(klamm_broker):
             text = klamm_broker.run_tool("configs", "--describe", "--all", "--broker=1")
@@ -159,7 +167,7 @@ def test_the_closest_configuration_applies_and_a_failure_shows_the_log(pytester:
         """
     )
     result = pytester.runpytest_subprocess("--strict-markers")
-    result.assert_outcomes(passed=1, failed=1)
+    result.assert_outcomes(passed=2, failed=1, warnings=1)
     result.stdout.fnmatch_lines(["*Captured log of klamm_broker*", "*Kafka Server started*"])
 
 

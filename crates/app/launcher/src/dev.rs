@@ -47,8 +47,11 @@ pub struct DevOptions {
     #[command(flatten)]
     mirror: MirrorOptions,
     /// The properties file of a node started as part of a multi-node cluster
-    #[arg(long, hide = true)]
+    #[arg(long, hide = true, requires = "supervisor")]
     member: Option<PathBuf>,
+    /// The ID of the process that has started the member
+    #[arg(long, hide = true)]
+    supervisor: Option<u32>,
     #[command(flatten)]
     fixture: FixtureOptions,
 }
@@ -68,8 +71,8 @@ pub(crate) struct Address {
 }
 
 pub fn run(options: &DevOptions) -> anyhow::Result<()> {
-    if let Some(file) = &options.member {
-        return dev_member::run(file, options.log_to_stdout);
+    if let Some((file, supervisor)) = options.member.as_ref().zip(options.supervisor) {
+        return dev_member::run(file, supervisor, options.log_to_stdout);
     }
     if !options.fixture.is_enabled {
         return run_for_user(options);

@@ -3,6 +3,7 @@
 //! Once it serves clients, the node writes its URLs to two files next to its properties file, because it may have chosen
 //! their ports itself.
 
+use std::os::unix::process::parent_id;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -18,9 +19,13 @@ use klamm_node::Node;
 use crate::server;
 
 /// Runs the node until it is stopped or its parent process exits.
-pub(crate) fn run(file: &Path, to_stdout: bool) -> anyhow::Result<()> {
+pub(crate) fn run(file: &Path, supervisor: u32, to_stdout: bool) -> anyhow::Result<()> {
     // Use SIGKILL, because a graceful stop would wait for a quorum that is also exiting. The next start recovers the logs.
     klamm_io::platform::kill_on_parent_exit()?;
+    anyhow::ensure!(
+        parent_id() == supervisor,
+        "the supervising process {supervisor} has exited"
+    );
     let (config, resolved) = read_config(file)?;
     let log = Path::new(&config.metadata_log_dir()).join("klamm.log");
     logging::start_dev((!to_stdout).then_some(&log))?;
@@ -54,6 +59,7 @@ pub(crate) fn prepare_command(file: &Path, to_stdout: bool) -> std::io::Result<C
     }
     let mut command = Command::new(std::env::current_exe()?);
     command.args(["dev", "--member"]).arg(file).stdin(Stdio::null());
+    command.arg(format!("--supervisor={}", std::process::id()));
     command.args(to_stdout.then_some("--log-to-stdout"));
     Ok(command)
 }

@@ -61,7 +61,7 @@ pub(crate) fn permit_own_requests(properties: &mut Properties) -> bool {
     is_needed
 }
 
-fn has_authorizer(properties: &Properties) -> bool {
+pub(crate) fn has_authorizer(properties: &Properties) -> bool {
     let class = properties.get("authorizer.class.name");
     class.is_some_and(|class| !class.trim().is_empty())
 }
@@ -82,7 +82,10 @@ fn add_authorizer_defaults(properties: &mut Properties) {
 
 /// Returns the reason why a key cannot be set, with the remedy.
 pub(crate) fn find_obstacle(key: &str, nodes_count: u16) -> Option<String> {
-    if let Some(intended) = correct_spelling(key) {
+    // A topic's setting, or a container's variable.
+    let related = [Some(format!("log.{key}")), property_key(key)].into_iter().flatten();
+    let related = related.filter(|_| !is_node_key(key)).find(|other| is_node_key(other));
+    if let Some(intended) = related.or_else(|| correct_spelling(key).map(String::from)) {
         return Some(format!("it is not a broker setting. Did you mean {intended}?"));
     }
     let reason = match key {
@@ -96,7 +99,7 @@ pub(crate) fn find_obstacle(key: &str, nodes_count: u16) -> Option<String> {
     Some(reason.to_owned())
 }
 
-const SERVER_ONLY_KEYS: [&str; 8] = [
+pub(crate) const SERVER_ONLY_KEYS: [&str; 8] = [
     "broker.id",
     "config.providers",
     "controller.listener.names",

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use klamm_config::{NodeConfig, Properties, keys};
 use klamm_io::{Io, OsRandom, Random, time};
 use serde_json::{Value, json};
@@ -30,6 +30,8 @@ pub(super) struct Cluster {
     pending_topics: Vec<Topic>,
     creates_internal_topics: bool,
     timeout: Duration,
+    /// The failed start of a node for which no request has waited, because it had no majority.
+    unreported_failure: Option<anyhow::Error>,
 }
 
 impl Cluster {
@@ -63,24 +65,33 @@ impl Cluster {
             pending_topics: options.topics.clone(),
             creates_internal_topics: !options.no_internal_topics,
             timeout: Duration::from_millis(options.timeout_ms.into()),
+            unreported_failure: None,
         })
     }
 
-    pub(super) fn replace_overrides(&mut self, pairs: &[(String, String)]) -> anyhow::Result<()> {
-        self.overrides = settings::read_overrides(pairs, u16::try_from(self.nodes.len())?)?;
-        Ok(())
-    }
-
-    /// Starts one node or all stopped nodes, and waits until the cluster is ready. After a failure, they are stopped again.
-    pub(super) async fn start(&mut self, id: Option<u16>) -> anyhow::Result<()> {
+    /// Starts one node or all stopped nodes, and waits until the cluster is ready. After a failure, they are stopped again,
+    /// and the earlier settings still apply.
+    pub(super) async fn start(
+        &mut self,
+        id: Option<u16>,
+        settings: Option<Vec<(String, String)>>,
+    ) -> anyhow::Result<()> {
         let mut selected = self.select(id)?;
+        if let Some(failure) = self.unreported_failure.take() {
+            return Err(failure);
+        }
         selected.retain(|index| !self.nodes[*index].is_running());
         if selected.is_empty() {
             let name = id.map_or("every node".to_owned(), |id| format!("node {id}"));
             bail!("{name} is already running; kill or stop it first");
         }
+        let earlier = self.overrides.clone();
+        if let Some(pairs) = settings {
+            self.overrides = settings::read_overrides(&pairs, u16::try_from(self.nodes.len())?)?;
+        }
         let outcome = self.start_selected(&selected).await;
         if outcome.is_err() {
+            self.overrides = earlier;
             selected.iter().for_each(|index| self.nodes[*index].kill());
         }
         outcome
@@ -148,7 +159,11 @@ impl Cluster {
 
     fn reap(&mut self) {
         for node in &mut self.nodes {
-            node.poll_exit();
+            if let Some(status) = node.poll_exit()
+                && !dev_member::has_started(&node.properties_file)
+            {
+                self.unreported_failure = Some(node.explain_exit(status));
+            }
         }
     }
 
@@ -186,7 +201,15 @@ impl Cluster {
             outcome = time::timeout(self.timeout, ready) => outcome,
         };
         let Ok(outcome) = outcome else {
-            return Err(self.nodes[selected[0]].explain(&format!("was not ready within {:?}", self.timeout)));
+            let timeout = self.timeout;
+            let is_starting =
+                |node: &&FixtureNode| node.is_running() && !dev_member::has_started(&node.properties_file);
+            return Err(match self.nodes.iter().find(is_starting) {
+                Some(node) => node.explain(&format!("was not ready within {timeout:?}")),
+                None => {
+                    anyhow!("the running nodes were not all registered and in sync within {timeout:?}; see their log")
+                }
+            });
         };
         outcome?;
         if expectation.is_complete {
@@ -235,7 +258,7 @@ async fn wait_for_exit(nodes: &mut [FixtureNode]) -> anyhow::Error {
     loop {
         for node in nodes.iter_mut() {
             if let Some(status) = node.poll_exit() {
-                return node.explain(&format!("exited during startup ({status})"));
+                return node.explain_exit(status);
             }
         }
         time::sleep(POLL_INTERVAL).await;

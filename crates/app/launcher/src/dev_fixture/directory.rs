@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use klamm_io::{OsRandom, Random};
+use klamm_types::Uuid;
 
 /// A directory that is removed when it is dropped.
 pub(super) struct TemporaryDirectory {
@@ -33,7 +34,7 @@ impl TemporaryDirectory {
 impl Drop for TemporaryDirectory {
     fn drop(&mut self) {
         // After a failure, the next fixture tries again.
-        let _ = fs::remove_dir_all(&self.path);
+        let _ = remove(&self.path);
     }
 }
 
@@ -51,15 +52,32 @@ fn create_locked(directory: &Path) -> io::Result<File> {
 fn remove_abandoned(parent: &Path) {
     let user = rustix::process::geteuid().as_raw();
     for entry in fs::read_dir(parent).into_iter().flatten().flatten() {
-        let is_abandoned = entry.file_name().to_string_lossy().starts_with(PREFIX)
+        let is_abandoned = is_fixture_name(&entry.file_name().to_string_lossy())
             && entry
                 .metadata()
                 .is_ok_and(|found| found.is_dir() && found.uid() == user)
             && File::open(entry.path().join(LOCK_FILE)).is_ok_and(|lock| lock.try_lock().is_ok());
         if is_abandoned {
-            let _ = fs::remove_dir_all(entry.path());
+            let _ = remove(&entry.path());
         }
     }
+}
+
+fn is_fixture_name(name: &str) -> bool {
+    name.strip_prefix(PREFIX).is_some_and(|id| id.parse::<Uuid>().is_ok())
+}
+
+/// Removes the lock file last, so that the next fixture still recognizes a directory whose removal was interrupted.
+fn remove(directory: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            fs::remove_dir_all(entry.path())?;
+        } else if entry.file_name() != LOCK_FILE {
+            fs::remove_file(entry.path())?;
+        }
+    }
+    fs::remove_dir_all(directory)
 }
 
 const PREFIX: &str = "klamm-fixture-";

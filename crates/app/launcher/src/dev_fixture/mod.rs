@@ -11,14 +11,13 @@ mod readiness;
 mod settings;
 
 use std::collections::BTreeMap;
-use std::io::{IsTerminal, Write};
+use std::io::{BufRead, Write};
 use std::os::unix::process::parent_id;
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
 use klamm_io::{block_on, time};
-use rustix::fs::FileType;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
@@ -96,12 +95,9 @@ pub(crate) fn run(options: &FixtureOptions, shared: &SharedOptions<'_>) -> anyho
 /// Starts the cluster, and handles requests until the input ends.
 async fn serve(cluster: &mut Cluster, is_stopped: bool) -> anyhow::Result<()> {
     if !is_stopped {
-        cluster.start(None).await?;
+        cluster.start(None, None).await?;
     }
     respond(&cluster.describe())?;
-    if !is_input_interactive() {
-        return std::future::pending().await;
-    }
     let mut lines = read_lines()?;
     while let Some(line) = lines.recv().await {
         let response = handle(cluster, &line.context("cannot read a request")?).await;
@@ -110,14 +106,9 @@ async fn serve(cluster: &mut Cluster, is_stopped: bool) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn handle(cluster: &mut Cluster, line: &str) -> anyhow::Result<Value> {
-    match serde_json::from_str(line) {
-        Ok(Request::Start { node, settings }) => {
-            if let Some(settings) = settings {
-                cluster.replace_overrides(&Vec::from_iter(settings))?;
-            }
-            cluster.start(node).await?;
-        }
+async fn handle(cluster: &mut Cluster, line: &[u8]) -> anyhow::Result<Value> {
+    match serde_json::from_slice(line) {
+        Ok(Request::Start { node, settings }) => cluster.start(node, settings.map(Vec::from_iter)).await?,
         Ok(Request::Stop { node }) => cluster.stop(node).await?,
         Ok(Request::Kill { node }) => cluster.kill(node)?,
         Ok(Request::Status {}) => {}
@@ -133,18 +124,15 @@ fn respond(response: &Value) -> anyhow::Result<()> {
     written.context("cannot write to standard output")
 }
 
-/// Returns whether the standard input can deliver requests. A shell gives a background command `/dev/null`, whose immediate
-/// end must not remove the cluster.
-fn is_input_interactive() -> bool {
-    let input = std::io::stdin();
-    let kind = rustix::fs::fstat(&input).map(|status| FileType::from_raw_mode(status.st_mode));
-    input.is_terminal() || kind.is_ok_and(|kind| kind != FileType::CharacterDevice)
-}
-
 /// Reads the standard input on its own thread, because the read cannot be canceled.
-fn read_lines() -> std::io::Result<mpsc::Receiver<std::io::Result<String>>> {
+fn read_lines() -> std::io::Result<mpsc::Receiver<std::io::Result<Vec<u8>>>> {
     let (sender, receiver) = mpsc::channel(1);
-    let forward = move || std::io::stdin().lines().all(|line| sender.blocking_send(line).is_ok());
+    let forward = move || {
+        std::io::stdin()
+            .lock()
+            .split(b'\n')
+            .all(|line| sender.blocking_send(line).is_ok())
+    };
     let thread = std::thread::Builder::new().name("klamm-requests".to_owned());
     thread.spawn(forward)?;
     Ok(receiver)

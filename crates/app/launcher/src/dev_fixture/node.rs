@@ -113,6 +113,10 @@ impl FixtureNode {
         anyhow!("node {} {problem}. It has logged:\n{last}", self.id)
     }
 
+    pub(super) fn explain_exit(&self, status: ExitStatus) -> anyhow::Error {
+        self.explain(&format!("exited during startup ({status})"))
+    }
+
     fn log_file(&self) -> PathBuf {
         self.properties_file.with_extension("log")
     }

@@ -7,7 +7,7 @@ use klamm_config::{Properties, keys};
 
 use super::node::FixtureNode;
 use crate::dev::development_defaults;
-use crate::dev_overrides::{find_obstacle, permit_own_requests};
+use crate::dev_overrides::{SERVER_ONLY_KEYS, find_obstacle, has_authorizer, permit_own_requests};
 
 /// Validates the settings of a test. `KAFKA_*` variables do not apply, because they are meant for the application.
 pub(super) fn read_overrides(pairs: &[(String, String)], nodes_count: u16) -> anyhow::Result<Properties> {
@@ -16,8 +16,8 @@ pub(super) fn read_overrides(pairs: &[(String, String)], nodes_count: u16) -> an
         let obstacle = match key.as_str() {
             "config.providers" => None,
             "advertised.listeners" | "log.dirs" | "metadata.log.dir" if nodes_count == 1 => None,
-            "advertised.listeners" | "listeners" | "log.dir" | "log.dirs" | "metadata.log.dir" => {
-                Some("the fixture chooses the ports and directories. Remove the setting.".to_owned())
+            key if OWN_KEYS.contains(&key) || SERVER_ONLY_KEYS.contains(&key) => {
+                Some("the fixture chooses the ports, the directories and the quorum. Remove the setting.".to_owned())
             }
             _ => find_obstacle(key, nodes_count),
         };
@@ -27,7 +27,30 @@ pub(super) fn read_overrides(pairs: &[(String, String)], nodes_count: u16) -> an
         overrides.set(key, value);
     }
     permit_own_requests(&mut overrides);
+    if has_authorizer(&overrides) {
+        add_anonymous_super_user(&mut overrides)?;
+    }
     Ok(overrides)
+}
+
+/// Adds the user of the nodes' own listeners to the super users, provided that no client can be that user.
+fn add_anonymous_super_user(overrides: &mut Properties) -> anyhow::Result<()> {
+    let value = |key: &str| overrides.get(key).unwrap_or_default().to_lowercase().replace(' ', "");
+    let users = overrides.get("super.users").unwrap_or_default().to_owned();
+    if users.split(';').any(|user| user.trim() == ANONYMOUS) {
+        return Ok(());
+    }
+    let protocols = value("listener.security.protocol.map");
+    let has_protocol = |prefix: &str| protocols.split(',').any(|entry| entry.starts_with(prefix));
+    if has_protocol("plaintext:sasl_") || has_protocol("plaintext:ssl") && value("ssl.client.auth") == "required" {
+        overrides.set("super.users", format!("{users};{ANONYMOUS}").trim_start_matches(';'));
+    } else if value("allow.everyone.if.no.acl.found") != "true" {
+        bail!(
+            "the nodes are {ANONYMOUS} to each other, as the clients are. To test ACLs, let the clients authenticate with \
+             listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT, or else add {ANONYMOUS} to super.users."
+        );
+    }
+    Ok(())
 }
 
 /// Returns the properties of `node`, which is one of `nodes`.
@@ -87,4 +110,13 @@ fn add_listener_entry(properties: &mut Properties, key: &str, entry: &str) {
     }
 }
 
+const OWN_KEYS: [&str; 6] = [
+    "advertised.listeners",
+    "listeners",
+    "log.dir",
+    "log.dirs",
+    "metadata.log.dir",
+    "port",
+];
+const ANONYMOUS: &str = "User:ANONYMOUS";
 const INTERNAL_LISTENER: &str = "FIXTURE";

@@ -16,6 +16,7 @@ import org.junit.jupiter.api.TestClassOrder;
 import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
 import org.springframework.boot.test.context.SpringBootTest;
+import org.springframework.kafka.core.KafkaAdmin;
 import org.springframework.kafka.core.ProducerFactory;
 import org.springframework.test.annotation.DirtiesContext;
 
@@ -64,6 +65,17 @@ class ContextTest {
         void aClosedContextRemovesItsCluster(KlammCluster kafka) {
             assertNotSame(first, kafka);
             assertThrows(KlammException.class, first::log);
+        }
+    }
+
+    @Nested
+    @Order(4)
+    @KlammTest(topics = "${shop.topic}")
+    @SpringBootTest(classes = Application.class, properties = "shop.topic=refunds")
+    class WithPlaceholder {
+        @Test
+        void theEnvironmentNamesTheTopic(@Autowired KafkaAdmin admin) {
+            assertEquals(1, admin.describeTopics("refunds").size());
         }
     }
 }

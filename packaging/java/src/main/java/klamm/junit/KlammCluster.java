@@ -9,6 +9,8 @@ import java.io.StringReader;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Properties;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.FutureTask;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
@@ -109,7 +111,10 @@ public final class KlammCluster implements AutoCloseable {
 
     private Properties receive() {
         try {
-            String line = responses.readLine();
+            // Another thread reads, because a read of a pipe ignores the interrupt of JUnit's @Timeout.
+            FutureTask<String> read = new FutureTask<>(responses::readLine);
+            Thread.ofPlatform().daemon().start(read);
+            String line = read.get();
             if (line == null) {
                 String cause = process.errorReader(UTF_8).readAllAsString().strip();
                 throw new KlammException("klamm has exited: " + (cause.isEmpty() ? "the cluster is closed" : cause));
@@ -119,8 +124,12 @@ public final class KlammCluster implements AutoCloseable {
                 throw new KlammException("klamm: " + response.getProperty("error"));
             }
             return response;
-        } catch (IOException error) {
+        } catch (IOException | ExecutionException error) {
             throw new KlammException("cannot read the output of klamm", error);
+        } catch (InterruptedException error) {
+            close();
+            Thread.currentThread().interrupt();
+            throw new KlammException("the wait for klamm was interrupted, so the cluster is closed", error);
         }
     }
 

@@ -3,6 +3,7 @@ package klamm.junit;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Optional;
+import org.junit.jupiter.api.extension.BeforeEachCallback;
 import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.api.extension.ExtensionContext;
 import org.junit.jupiter.api.extension.ParameterContext;
@@ -10,8 +11,15 @@ import org.junit.jupiter.api.extension.ParameterResolver;
 import org.junit.platform.commons.support.AnnotationSupport;
 
 /** Resolves a {@link KlammCluster} parameter with the cluster of the closest {@link KlammTest}. */
-final class KlammExtension implements ParameterResolver {
+final class KlammExtension implements ParameterResolver, BeforeEachCallback {
     private static final String SPRING_EXTENSION = "org.springframework.test.context.junit.jupiter.SpringExtension";
+
+    @Override
+    public void beforeEach(ExtensionContext context) {
+        if (usesSpring(context) && findAnnotation(context).isPresent()) {
+            throw new KlammException("Spring does not use the cluster of a method; move @KlammTest to the class");
+        }
+    }
 
     @Override
     public boolean supportsParameter(ParameterContext parameter, ExtensionContext context) {
@@ -26,7 +34,7 @@ final class KlammExtension implements ParameterResolver {
         while (findAnnotation(owner).isEmpty()) {
             owner = owner.getParent().orElseThrow();
         }
-        if (owner.getTestMethod().isEmpty() && usesSpring(context)) {
+        if (usesSpring(context)) {
             return SpringSupport.findCluster(context);
         }
         KlammTest annotation = findAnnotation(owner).orElseThrow();

@@ -1,5 +1,6 @@
 package klamm.junit;
 
+import java.util.Arrays;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -36,11 +37,16 @@ final class SpringSupport implements ContextCustomizerFactory {
         return SpringExtension.getApplicationContext(context).getBean(NAME, KlammCluster.class);
     }
 
+    private static List<String> resolve(ConfigurableApplicationContext context, String[] texts) {
+        return Arrays.stream(texts).map(context.getEnvironment()::resolvePlaceholders).toList();
+    }
+
     /** Part of the key of Spring's context cache, so only classes with equal annotations share a cluster. */
     private record Customizer(KlammTest annotation) implements ContextCustomizer {
         @Override
         public void customizeContext(ConfigurableApplicationContext context, MergedContextConfiguration configuration) {
-            KlammCluster cluster = KlammCluster.start(annotation);
+            KlammCluster cluster = KlammCluster.start(
+                    annotation.nodes(), resolve(context, annotation.topics()), resolve(context, annotation.settings()));
             // Spring destroys beans in reverse order, so the cluster outlives the application's clients.
             var beans = (DefaultSingletonBeanRegistry) context.getBeanFactory();
             beans.registerSingleton(NAME, cluster);
