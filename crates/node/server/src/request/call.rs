@@ -29,7 +29,7 @@ pub(crate) struct OwnedCall {
     version: i16,
     to: ReplyTo,
     client: Client,
-    client_id: Option<SmallVec<[u8; 64]>>,
+    client_id: Option<SmallVec<u8, 64>>,
 }
 
 /// A request for an API that this listener offers, together with its undecoded body.
@@ -54,7 +54,7 @@ impl Call<'_> {
             version: self.version,
             to: self.to,
             client: self.client.clone(),
-            client_id: self.client_id.map(SmallVec::from_slice),
+            client_id: self.client_id.map(SmallVec::from_slice_copy),
         }
     }
 

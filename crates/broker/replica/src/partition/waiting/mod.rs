@@ -225,7 +225,7 @@ impl Wake {
     }
 
     /// Takes the slots that had events since the last call, in ascending order.
-    pub fn take_ready(&self) -> SmallVec<[usize; 8]> {
+    pub fn take_ready(&self) -> SmallVec<usize, 8> {
         let mut ready = SmallVec::new();
         for (index, word) in self.0.words().enumerate() {
             let mut bits = word.swap(0, Ordering::AcqRel);

@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 pub struct ReadyQueue(Arc<SharedQueue>);
 
 /// The slots that had an event. A wakeup usually concerns few, which need no allocation.
-pub type ReadySlots = SmallVec<[u32; 8]>;
+pub type ReadySlots = SmallVec<u32, 8>;
 
 #[derive(Debug, Default)]
 struct SharedQueue {

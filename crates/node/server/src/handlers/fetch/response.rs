@@ -17,7 +17,7 @@ use crate::request::{RecordsSlot, ReplyTo, ResponseBuffer};
 use crate::session::Session;
 
 /// The records of a response, which usually concern few partitions.
-type RecordsSlots = SmallVec<[RecordsSlot; 4]>;
+type RecordsSlots = SmallVec<RecordsSlot, 4>;
 
 /// Writes a response with only a top-level error.
 pub(super) fn respond_error(to: ReplyTo, error: ErrorCode, out: &mut ResponseBuffer) -> Result<(), EncodeError> {
@@ -53,8 +53,6 @@ pub(super) fn respond(session: &Session<'_>, mut fetch: Fetch, out: &mut Respons
         throttle_ms = broker.quotas.charge_fetch(*call, record_bytes(&fetched));
     }
     if throttle_ms > 0 {
-        call.client
-            .count_throttle(fetched.iter().filter_map(|one| one.partition.as_deref()));
         fetched.clear();
         out.mute(throttle_ms);
     }

@@ -37,7 +37,7 @@ pub(crate) struct PendingProduce {
     pub(super) quota_throttle_ms: i32,
     /// The transactional ID, which is set only if the client is authorized to use it.
     pub(super) transactional_id: Option<Arc<str>>,
-    pub(super) topics: SmallVec<[RequestedTopic; 1]>,
+    pub(super) topics: SmallVec<RequestedTopic, 1>,
     /// The partitions of all topics, in the same order.
     pub(super) appends: Vec<PartitionAppend>,
     /// Counts the request in Kafka's purgatory metric while it waits for its commit.
