@@ -149,3 +149,22 @@ fn a_topic_that_becomes_tiered_while_the_broker_is_down_keeps_its_log_start_offs
         assert_eq!(broker.partition("orders", 0).log_start_offset(), Some(Offset(1)));
     });
 }
+
+#[test]
+fn a_segment_that_is_deleted_during_a_slow_scrub_frees_its_space() {
+    sim::run(1, |simulation| async move {
+        let mut cluster = Cluster::new(&simulation, 1, "log.segment.bytes=2097152\nlog.retention.ms=-1\n").await;
+        for _ in 0..5 {
+            cluster.append_and_commit(1, &[&"v".repeat(500_000)]).await;
+        }
+        let used = |cluster: &Cluster| {
+            let space = cluster.brokers[&1].host.disk.space(&directory(0)).unwrap();
+            space.total - space.usable
+        };
+        time::sleep(Duration::from_mins(2)).await;
+        let before = used(&cluster);
+        cluster.set_config("retention.bytes", "1").await;
+        time::sleep(Duration::from_mins(10)).await;
+        assert!(used(&cluster) + 2_000_000 <= before);
+    });
+}

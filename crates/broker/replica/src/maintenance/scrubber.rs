@@ -179,11 +179,36 @@ impl Scrubber {
         let clock = &self.context.io.clock;
         let mut left = scrub.size_bytes();
         while let Some((next, checked)) = self.check_chunk(partition, scrub).await {
-            scrub = next;
             left = left.saturating_sub(checked);
-            self.repair_for(rate.delay(checked, clock.monotonic())).await;
+            let delay = rate.delay(checked, clock.monotonic());
+            let Some(next) = self.pause(partition, next, delay).await else {
+                break;
+            };
+            scrub = next;
         }
         self.repair_for(rate.delay(left, clock.monotonic())).await;
+    }
+
+    /// Waits for `delay`, which can be hours. Returns `None` once the segment is deleted, because the scrub keeps its files open.
+    async fn pause(
+        self: &Arc<Self>,
+        partition: &Arc<Partition>,
+        mut scrub: Scrub,
+        mut delay: Duration,
+    ) -> Option<Scrub> {
+        while let Some(rest) = delay.checked_sub(DELETION_CHECK_INTERVAL) {
+            self.repair_for(DELETION_CHECK_INTERVAL).await;
+            let partition = partition.clone();
+            let check = move |blocking| {
+                partition
+                    .read_log(blocking, |log| scrub.is_current(log))?
+                    .then_some(scrub)
+            };
+            scrub = self.context.io.disk_threads.run_blocking(check).await?;
+            delay = rest;
+        }
+        self.repair_for(delay).await;
+        Some(scrub)
     }
 
     /// Checks the next chunk of a segment. Returns `None` when the check is finished.
@@ -346,3 +371,4 @@ const MEASUREMENTS_PER_INTERVAL: u32 = 100;
 const ROUND_DELAY: Duration = Duration::from_secs(60);
 /// The backoff for a segment that could not be repaired from any replica.
 const RETRY_BACKOFF: Duration = Duration::from_secs(60);
+const DELETION_CHECK_INTERVAL: Duration = Duration::from_mins(1);
