@@ -33,5 +33,5 @@ jobs:
         with:
           name: ${{ matrix.check }}
           path: |
-            xtask/release-reports
+            target/release-check
             fuzz/artifacts

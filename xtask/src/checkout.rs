@@ -20,7 +20,7 @@ const PRODUCT_PATHS: [&str; 12] = [
     ":(exclude)packaging/tests",
 ];
 
-/// The directory of the release checks' reports, to which a running check appends.
+/// The directory of the reports of complete release checks.
 pub(crate) const REPORTS: &str = "xtask/release-reports";
 
 /// Returns whether every change is committed, apart from the reports.

@@ -202,7 +202,7 @@ fn open_packages(parts: &[Part], is_recorded: bool) -> Result<Option<Packages>> 
 }
 
 /// Prints the result of each part, from this run or any other. Fails if a repeated step has no cause. If the run `is_complete`,
-/// it also fails unless every default part has passed and no long check has a failed step.
+/// it also fails unless every default part has passed and no long check has a failed step, and otherwise writes the report.
 fn review_report(report: &ReleaseReport, is_complete: bool) -> Result<()> {
     let product = checkout::product_commit("HEAD")?;
     let packages = Packages::open_current().inspect_err(|e| eprintln!("== {e:#}")).ok();
@@ -247,6 +247,10 @@ fn review_report(report: &ReleaseReport, is_complete: bool) -> Result<()> {
         unexplained.is_empty(),
         "a repeated step has no cause; record it with `cargo xtask release-check --explain PART/STEP CAUSE`"
     );
+    if is_complete {
+        let path = report.publish(&crate::root().join(checkout::REPORTS))?;
+        eprintln!("== the check is complete; commit {}", path.display());
+    }
     Ok(())
 }
 

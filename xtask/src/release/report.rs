@@ -1,17 +1,17 @@
-//! The report of a version's release checks, `xtask/release-reports/VERSION.jsonl`. It lists the start and the result of every run
+//! The progress of a version's release checks, `target/release-check/VERSION.jsonl`. It lists the start and the result of every run
 //! of a part and of each of its steps, in order. Only a success with the same seed resolves a failed or interrupted run. A step that
-//! has passed after a failure also needs an entry with the cause.
+//! has passed after a failure also needs an entry with the cause. The report of a complete check has the results and the causes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
 use crate::steps::Outcome;
-use crate::{checkout, root, target};
+use crate::target;
 
 const FILE_NAME: &str = concat!(env!("CARGO_PKG_VERSION"), ".jsonl");
 
@@ -63,13 +63,28 @@ impl PartRun {
 
 /// Returns the directory in which the simulators' steps store their coverage.
 pub(super) fn seeds_directory() -> PathBuf {
-    target().join("release-check").join(FILE_NAME).with_extension("seeds")
+    progress_file().with_extension("seeds")
+}
+
+fn progress_file() -> PathBuf {
+    target().join("release-check").join(FILE_NAME)
 }
 
 impl ReleaseReport {
     pub(super) fn of_this_version() -> Self {
-        let path = root().join(checkout::REPORTS).join(FILE_NAME);
-        Self { path }
+        Self { path: progress_file() }
+    }
+
+    /// Writes the results of the steps and the causes of their failures to a file in `directory`, and returns its path.
+    pub(super) fn publish(&self, directory: &Path) -> Result<PathBuf> {
+        let entries = self.read()?;
+        let results = entries
+            .iter()
+            .filter(|entry| entry["step_passed"].is_boolean() || entry["cause"].is_string());
+        let path = directory.join(FILE_NAME);
+        let written = std::fs::write(&path, results.map(|entry| format!("{entry}\n")).collect::<String>());
+        written.with_context(|| format!("cannot write {}", path.display()))?;
+        Ok(path)
     }
 
     /// Returns the seeds whose latest run of the part did not pass, or the seed of `run` if the part has never run.
@@ -191,6 +206,7 @@ impl ReleaseReport {
 
     /// Other parts may run concurrently.
     fn open_locked(&self) -> Result<File> {
+        std::fs::create_dir_all(self.path.with_file_name(""))?;
         let file = File::options().read(true).append(true).create(true).open(&self.path);
         let file = file.with_context(|| format!("cannot open {}", self.path.display()))?;
         file.lock()?;
@@ -312,6 +328,26 @@ mod tests {
             assert_eq!(report.pending_seeds(&run("soak", 9)).unwrap(), [2]);
         }
         fs::remove_file(&report.path).unwrap();
+    }
+
+    #[test]
+    fn the_published_report_has_only_results_and_causes() {
+        let report = new_report("published");
+        report.record_start(&run("soak", 1)).unwrap();
+        for has_passed in [None, Some(false), None, Some(true)] {
+            record(&report, &run("soak", 1), "load", has_passed);
+        }
+        report.record_cause("soak/load", "the disk was full").unwrap();
+        let directory = report.path.with_extension("published");
+        fs::create_dir(&directory).unwrap();
+        let published = ReleaseReport {
+            path: report.publish(&directory).unwrap(),
+        };
+        assert_eq!(published.read().unwrap().len(), 3);
+        assert_eq!(published.passed_steps(&run("soak", 1)).unwrap().len(), 1);
+        assert!(published.unexplained_steps().unwrap().is_empty());
+        fs::remove_file(&report.path).unwrap();
+        fs::remove_dir_all(directory).unwrap();
     }
 
     #[test]
