@@ -5,6 +5,7 @@ import { once } from "node:events";
 import { createRequire } from "node:module";
 import { createInterface } from "node:readline";
 import { text } from "node:stream/consumers";
+import { inspect } from "node:util";
 
 /**
  * @typedef {object} Options
@@ -33,14 +34,17 @@ import { text } from "node:stream/consumers";
  * @param {Options} [options]
  * @returns {Promise<Cluster & AsyncDisposable>}
  */
-export async function startKlamm({ nodes = 1, topics = [], settings = {}, ...unknown } = {}) {
+export async function startKlamm(options = {}) {
+  const { nodes = 1, topics = [], settings = {}, ...unknown } = options;
   for (const name of Object.keys(unknown)) {
     throw new TypeError(`${name} is not an option of startKlamm; use nodes, topics or settings`);
   }
   if (!Array.isArray(topics) || topics.some((topic) => typeof topic !== "string")) {
     throw new TypeError(`topics must be an array of strings, such as ["orders:3"]`);
   }
-  if (Array.isArray(settings)) throw new TypeError(`settings must be an object, such as { "num.partitions": 3 }`);
+  if ([options, settings].some((value) => Object.prototype.toString.call(value) !== "[object Object]")) {
+    throw new TypeError(`the options and their settings must be objects, such as { settings: { "num.partitions": 3 } }`);
+  }
   const { exchange, close } = await spawnFixture([
     `--nodes=${nodes}`,
     ...topics.map((topic) => `--topic=${topic}`),
@@ -50,7 +54,7 @@ export async function startKlamm({ nodes = 1, topics = [], settings = {}, ...unk
   /** @type {(command: string) => (node: number) => Promise<void>} */
   const control = (command) => async (node) => {
     // A request without a node would apply to all nodes.
-    if (!Number.isInteger(node)) throw new TypeError(`the node must be a broker ID, such as 1, but is ${node}`);
+    if (!Number.isInteger(node)) throw new TypeError(`the node must be a broker ID, such as 1, but is ${inspect(node)}`);
     await exchange({ command, node });
   };
   return {

@@ -18,6 +18,9 @@ use serde_json::{Value, json};
 use crate::assertions::AssertText;
 use crate::process::{klamm, run_with_input, success_output, tool_command, words};
 
+const ACLS: &str = "--override authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer \
+                    --override allow.everyone.if.no.acl.found=true --override super.users=User:admin";
+
 struct Fixture {
     process: Process,
     responses: BufReader<ChildStdout>,
@@ -132,7 +135,12 @@ fn count_entries(directory: &Path) -> usize {
 
 #[test]
 fn a_client_needs_no_retry_after_a_start_or_a_restart() {
-    for (nodes_count, settings) in [(1, ""), (3, ""), (3, "--override offsets.topic.num.partitions=7")] {
+    for (nodes_count, settings) in [
+        (1, ""),
+        (3, ""),
+        (3, "--override offsets.topic.num.partitions=7"),
+        (3, ACLS),
+    ] {
         let temporary = tempfile::tempdir().unwrap();
         let options = format!("--nodes {nodes_count} --topic orders:6 {settings}");
         let mut fixture = Fixture::start(temporary.path(), &options);
@@ -274,10 +282,6 @@ fn a_failed_start_names_its_cause_and_leaves_no_file() {
         (missing_key_store, "node 1 exited during startup"),
         (missing_key_store, "key store password is not specified"),
         (
-            "--override authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer --override super.users=User:a",
-            "let the clients authenticate",
-        ),
-        (
             "--override offsets.topic.replication.factor=3",
             "exceeds the number of nodes",
         ),
@@ -321,6 +325,8 @@ fn an_invalid_request_gets_an_error_and_changes_nothing() {
     assert_eq!(fixture.control("start", None), [true]);
     let log = fixture.request(&json!({"command": "log"}));
     log["log"].as_str().unwrap().assert_contains("Starting Klamm");
+    let end = fixture.request(&json!({"command": "log", "lines": 2}));
+    assert_eq!(end["log"].as_str().unwrap().lines().count(), 2);
 }
 
 #[test]

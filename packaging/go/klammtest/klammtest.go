@@ -17,8 +17,6 @@ import (
 	"testing"
 )
 
-const logBytesMax = 8192
-
 // An Option configures a cluster.
 type Option struct{ arguments []string }
 
@@ -60,6 +58,7 @@ type Cluster struct {
 type request struct {
 	Command string `json:"command"`
 	Node    *int   `json:"node,omitempty"`
+	Lines   int    `json:"lines,omitempty"`
 }
 
 type response struct {
@@ -79,9 +78,11 @@ func Start(tb testing.TB, options ...Option) *Cluster {
 	}
 	tb.Cleanup(func() {
 		defer cluster.Close()
-		if tb.Failed() {
-			received, _ := cluster.exchange(request{Command: "log"})
-			tb.Log("The end of Klamm's log:\n" + received.Log[max(0, len(received.Log)-logBytesMax):])
+		if !tb.Failed() {
+			return
+		}
+		if received, err := cluster.exchange(request{Command: "log", Lines: 40}); err == nil {
+			tb.Log("The end of Klamm's log:\n" + received.Log)
 		}
 	})
 	return cluster
@@ -117,19 +118,19 @@ func (c *Cluster) Close() {
 // Kill ends a node as a crash would.
 func (c *Cluster) Kill(tb testing.TB, node int) {
 	tb.Helper()
-	c.send(tb, request{"kill", &node})
+	c.send(tb, request{Command: "kill", Node: &node})
 }
 
 // Stop shuts a node down cleanly.
 func (c *Cluster) Stop(tb testing.TB, node int) {
 	tb.Helper()
-	c.send(tb, request{"stop", &node})
+	c.send(tb, request{Command: "stop", Node: &node})
 }
 
 // Restart starts a killed or stopped node, and waits until its replicas are in sync.
 func (c *Cluster) Restart(tb testing.TB, node int) {
 	tb.Helper()
-	c.send(tb, request{"start", &node})
+	c.send(tb, request{Command: "start", Node: &node})
 }
 
 // Log returns the output of all nodes.
@@ -174,7 +175,7 @@ func (c *Cluster) receive() (response, error) {
 	var received response
 	if err := c.responses.Decode(&received); err != nil {
 		c.Close()
-		return received, fmt.Errorf("klamm has exited (%v): %s", c.process.ProcessState, cmp.Or(c.stderr.String(), err.Error()))
+		return received, fmt.Errorf("klamm has exited (%v): %s", c.process.ProcessState, cmp.Or(c.stderr.String(), "the cluster is closed"))
 	}
 	if received.Error != "" {
 		return received, fmt.Errorf("klamm: %s", received.Error)

@@ -92,6 +92,10 @@ class Broker:
         """The broker's output since its first start. It is empty after `close()`."""
         return "" if self._is_closed else str(self._request("log")["log"])
 
+    def read_log_end(self, lines: int) -> str:
+        """Returns the last lines of each node's output."""
+        return "" if self._is_closed else str(self._request("log", lines=lines)["log"])
+
     def start(self, node: int | None = None) -> None:
         """Starts one node or all stopped nodes, and waits until they serve requests and are in sync."""
         settings = {key: _format(value) for key, value in self.config.items()}

@@ -67,10 +67,10 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any]:
         broker = fixtures.get(name)
         if report.failed and isinstance(broker, Broker):
             try:
-                lines = broker.log.splitlines()[-_LOG_LINES_MAX:]
+                text = broker.read_log_end(_LOG_LINES_MAX)
             except KlammError as error:
-                lines = [str(error)]
-            report.sections.append((f"Captured log of {name}", "\n".join(lines)))
+                text = str(error)
+            report.sections.append((f"Captured log of {name}", text))
 
 
 def _split_marker(

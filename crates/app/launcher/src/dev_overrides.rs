@@ -51,7 +51,7 @@ pub(crate) fn read(overrides: &[(String, String)], nodes_count: u16) -> anyhow::
 
 /// Makes the anonymous user a super user if an authorizer would otherwise deny the node's own requests to its controller.
 /// Returns whether it did.
-pub(crate) fn permit_own_requests(properties: &mut Properties) -> bool {
+fn permit_own_requests(properties: &mut Properties) -> bool {
     let is_needed = has_authorizer(properties)
         && !properties.contains("super.users")
         && !properties.contains("allow.everyone.if.no.acl.found");

@@ -78,7 +78,7 @@ impl Cluster {
     ) -> anyhow::Result<()> {
         let mut selected = self.select(id)?;
         if let Some(failure) = self.unreported_failure.take() {
-            return Err(failure);
+            return Err(failure.context("an earlier start has failed, so repeat this request with working settings"));
         }
         selected.retain(|index| !self.nodes[*index].is_running());
         if selected.is_empty() {
@@ -139,10 +139,16 @@ impl Cluster {
         })
     }
 
-    pub(super) fn read_logs(&self) -> String {
-        let read = |node: &FixtureNode| match self.nodes.len() {
-            1 => node.read_log(0),
-            _ => format!("== node {}\n{}", node.id, node.read_log(0)),
+    pub(super) fn read_logs(&self, lines_max: usize) -> String {
+        let read = |node: &FixtureNode| {
+            let log = node.read_log(0);
+            let lines = Vec::from_iter(log.split_inclusive('\n'));
+            let end = lines[lines.len().saturating_sub(lines_max)..].concat();
+            if self.nodes.len() == 1 {
+                end
+            } else {
+                format!("== node {}\n{end}", node.id)
+            }
         };
         self.nodes.iter().map(read).collect()
     }

@@ -71,7 +71,10 @@ enum Request {
         node: Option<u16>,
     },
     Status {},
-    Log {},
+    Log {
+        /// The number of last lines of each node.
+        lines: Option<usize>,
+    },
 }
 
 pub(crate) fn run(options: &FixtureOptions, shared: &SharedOptions<'_>) -> anyhow::Result<()> {
@@ -112,7 +115,7 @@ async fn handle(cluster: &mut Cluster, line: &[u8]) -> anyhow::Result<Value> {
         Ok(Request::Stop { node }) => cluster.stop(node).await?,
         Ok(Request::Kill { node }) => cluster.kill(node)?,
         Ok(Request::Status {}) => {}
-        Ok(Request::Log {}) => return Ok(json!({ "log": cluster.read_logs() })),
+        Ok(Request::Log { lines }) => return Ok(json!({ "log": cluster.read_logs(lines.unwrap_or(usize::MAX)) })),
         Err(error) => bail!(r#"invalid request: {error}. Send one line, such as {{"command":"kill","node":1}}."#),
     }
     Ok(cluster.describe())

@@ -10,7 +10,7 @@ use klamm_client::{
     Admin, Client, ClientConfig, ClientError, Connection, ConnectionConfig, CoordinatorKey, Endpoint, EndpointKind,
     IsolationLevel, LATEST_TIMESTAMP, new_topic, requests,
 };
-use klamm_config::{Key, NodeConfig, keys};
+use klamm_config::{NodeConfig, keys};
 use klamm_io::{Io, time};
 use klamm_protocol::messages::metadata_response::MetadataResponsePartition;
 use klamm_protocol::messages::{DescribeGroupsRequest, DescribeTransactionsRequest, MetadataResponse};
@@ -133,32 +133,24 @@ impl Expectation<'_> {
 
     /// Sends a request to every partition of the group and transaction coordinators. The first one creates the topic.
     async fn load_coordinators(&self, client: &Client, existing: &Leaders) -> anyhow::Result<()> {
-        let select_keys = |topic: &str, partitions: Key<i32>, replicas: Key<i16>| {
-            let exists = existing.contains_key(&TopicPartition::new(topic, 0));
-            let (factor, nodes) = (self.config.get(replicas), self.brokers.len());
-            anyhow::ensure!(
-                exists || !self.creates_internal_topics || usize::from(factor.unsigned_abs()) <= nodes,
-                "{}={factor} exceeds the number of nodes, which is {nodes}. Remove the setting.",
-                replicas.name()
-            );
-            let count = if exists || self.creates_internal_topics {
-                self.config.get(partitions)
+        let select_keys = |topic: &str, partitions: i32| {
+            let is_wanted = self.creates_internal_topics || existing.contains_key(&TopicPartition::new(topic, 0));
+            // The hash code of a single character is its code point, so consecutive characters cover all partitions.
+            let count = if is_wanted {
+                partitions.unsigned_abs() as usize
             } else {
                 0
             };
-            // The hash code of a single character is its code point, so consecutive characters cover all partitions.
-            Ok(('a'..).take(count.unsigned_abs() as usize).map(String::from))
+            ('a'..).take(count).map(String::from)
         };
         let groups = select_keys(
             "__consumer_offsets",
-            keys::OFFSETS_TOPIC_NUM_PARTITIONS,
-            keys::OFFSETS_TOPIC_REPLICATION_FACTOR,
-        )?;
+            self.config.get(keys::OFFSETS_TOPIC_NUM_PARTITIONS),
+        );
         let transactions = select_keys(
             "__transaction_state",
-            keys::TRANSACTION_STATE_LOG_NUM_PARTITIONS,
-            keys::TRANSACTION_STATE_LOG_REPLICATION_FACTOR,
-        )?;
+            self.config.get(keys::TRANSACTION_STATE_LOG_NUM_PARTITIONS),
+        );
         let groups = try_join_all(groups.map(|group| describe_group(client, group)));
         let transactions = try_join_all(transactions.map(|id| describe_transaction(client, id)));
         try_join(groups, transactions).await?;

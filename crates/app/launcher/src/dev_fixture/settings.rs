@@ -7,7 +7,7 @@ use klamm_config::{Properties, keys};
 
 use super::node::FixtureNode;
 use crate::dev::development_defaults;
-use crate::dev_overrides::{SERVER_ONLY_KEYS, find_obstacle, has_authorizer, permit_own_requests};
+use crate::dev_overrides::{SERVER_ONLY_KEYS, find_obstacle, has_authorizer};
 
 /// Validates the settings of a test. `KAFKA_*` variables do not apply, because they are meant for the application.
 pub(super) fn read_overrides(pairs: &[(String, String)], nodes_count: u16) -> anyhow::Result<Properties> {
@@ -19,6 +19,13 @@ pub(super) fn read_overrides(pairs: &[(String, String)], nodes_count: u16) -> an
             key if OWN_KEYS.contains(&key) || SERVER_ONLY_KEYS.contains(&key) => {
                 Some("the fixture chooses the ports, the directories and the quorum. Remove the setting.".to_owned())
             }
+            key if key.ends_with(".replication.factor")
+                && value.parse().is_ok_and(|factor: u16| factor > nodes_count) =>
+            {
+                Some(format!(
+                    "{value} exceeds the number of nodes, which is {nodes_count}. Remove the setting."
+                ))
+            }
             _ => find_obstacle(key, nodes_count),
         };
         if let Some(reason) = obstacle {
@@ -26,31 +33,15 @@ pub(super) fn read_overrides(pairs: &[(String, String)], nodes_count: u16) -> an
         }
         overrides.set(key, value);
     }
-    permit_own_requests(&mut overrides);
-    if has_authorizer(&overrides) {
-        add_anonymous_super_user(&mut overrides)?;
+    // The nodes are anonymous to each other. Only a single node can start by the rule for resources without ACLs.
+    let restricts_anonymous_clients = nodes_count == 1
+        && overrides.get("allow.everyone.if.no.acl.found") == Some("true")
+        && !overrides.contains("listener.security.protocol.map");
+    if has_authorizer(&overrides) && !restricts_anonymous_clients {
+        let users = format!("{};User:ANONYMOUS", overrides.get("super.users").unwrap_or_default());
+        overrides.set("super.users", users.trim_start_matches(';'));
     }
     Ok(overrides)
-}
-
-/// Adds the user of the nodes' own listeners to the super users, provided that no client can be that user.
-fn add_anonymous_super_user(overrides: &mut Properties) -> anyhow::Result<()> {
-    let value = |key: &str| overrides.get(key).unwrap_or_default().to_lowercase().replace(' ', "");
-    let users = overrides.get("super.users").unwrap_or_default().to_owned();
-    if users.split(';').any(|user| user.trim() == ANONYMOUS) {
-        return Ok(());
-    }
-    let protocols = value("listener.security.protocol.map");
-    let has_protocol = |prefix: &str| protocols.split(',').any(|entry| entry.starts_with(prefix));
-    if has_protocol("plaintext:sasl_") || has_protocol("plaintext:ssl") && value("ssl.client.auth") == "required" {
-        overrides.set("super.users", format!("{users};{ANONYMOUS}").trim_start_matches(';'));
-    } else if value("allow.everyone.if.no.acl.found") != "true" {
-        bail!(
-            "the nodes are {ANONYMOUS} to each other, as the clients are. To test ACLs, let the clients authenticate with \
-             listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT, or else add {ANONYMOUS} to super.users."
-        );
-    }
-    Ok(())
 }
 
 /// Returns the properties of `node`, which is one of `nodes`.
@@ -118,5 +109,4 @@ const OWN_KEYS: [&str; 6] = [
     "metadata.log.dir",
     "port",
 ];
-const ANONYMOUS: &str = "User:ANONYMOUS";
 const INTERNAL_LISTENER: &str = "FIXTURE";

@@ -92,6 +92,14 @@ class ClusterTest {
     }
 
     @Test
+    void anInterruptLeavesTheClusterUsable(KlammCluster kafka) {
+        Thread.currentThread().interrupt();
+        assertFails("interrupted", () -> kafka.kill(2));
+        assertTrue(Thread.interrupted());
+        assertTrue(kafka.log().contains("Starting Klamm"));
+    }
+
+    @Test
     void aMissingBinaryLeadsToAdvice() {
         String architecture = System.getProperty("os.arch");
         Executable start = () -> KlammCluster.start(1, List.of(), List.of());

@@ -6,11 +6,12 @@ import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.PrintStream;
 import java.io.StringReader;
+import java.io.UncheckedIOException;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Properties;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
-import java.util.concurrent.FutureTask;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
@@ -25,12 +26,19 @@ public final class KlammCluster implements AutoCloseable {
     private final PrintStream requests;
     private final BufferedReader responses;
     private final Properties addresses;
+    /** The latest read. It continues after an interrupt, so that the next request skips its response. */
+    private CompletableFuture<String> read = CompletableFuture.completedFuture("");
 
     private KlammCluster(Process process) {
         this.process = process;
         requests = new PrintStream(process.getOutputStream(), true, UTF_8);
         responses = process.inputReader(UTF_8);
-        addresses = receive();
+        try {
+            addresses = receive();
+        } catch (KlammException error) {
+            close();
+            throw error;
+        }
     }
 
     /**
@@ -112,8 +120,7 @@ public final class KlammCluster implements AutoCloseable {
     private Properties receive() {
         try {
             // Another thread reads, because a read of a pipe ignores the interrupt of JUnit's @Timeout.
-            FutureTask<String> read = new FutureTask<>(responses::readLine);
-            Thread.ofPlatform().daemon().start(read);
+            read = read.thenApplyAsync(_ -> readLine(), Thread.ofPlatform().daemon()::start);
             String line = read.get();
             if (line == null) {
                 String cause = process.errorReader(UTF_8).readAllAsString().strip();
@@ -127,9 +134,16 @@ public final class KlammCluster implements AutoCloseable {
         } catch (IOException | ExecutionException error) {
             throw new KlammException("cannot read the output of klamm", error);
         } catch (InterruptedException error) {
-            close();
             Thread.currentThread().interrupt();
-            throw new KlammException("the wait for klamm was interrupted, so the cluster is closed", error);
+            throw new KlammException("the wait for klamm was interrupted", error);
+        }
+    }
+
+    private String readLine() {
+        try {
+            return responses.readLine();
+        } catch (IOException error) {
+            throw new UncheckedIOException(error);
         }
     }
 
