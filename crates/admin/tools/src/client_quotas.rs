@@ -76,7 +76,7 @@ pub(crate) async fn alter(
 /// Names an entity in messages.
 pub(crate) fn describe(entity: &QuotaEntity) -> String {
     let parts = entity.iter().map(|(kind, name)| match name {
-        Some(name) => format!("{kind} {name}"),
+        Some(name) => format!("{kind} {name:?}"),
         None => format!("the default {kind}"),
     });
     parts.collect::<Vec<_>>().join(" and ")

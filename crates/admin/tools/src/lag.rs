@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_client::{Admin, ClientError, GroupPosition, UnreadRecords, WaitTime, fetch_group_positions, gather_groups};
+use klamm_client::{Admin, ClientError, GroupPosition, UnreadRecords, WaitTime, fetch_group_positions};
 use klamm_io::time;
 use klamm_types::{ErrorCode, TopicPartition};
 use serde_json::{Value, json};
@@ -39,11 +39,11 @@ pub(crate) async fn run(args: &LagArgs, connection: &ConnectionArgs, terminal: &
     let groups: BTreeSet<&str> = args.group.iter().chain(&args.groups).map(String::as_str).collect();
     let mut signals = terminal.listen_for_signals()?;
     loop {
-        let fetch = async {
-            let lags = fetch_lags(&admin, &groups).await?;
-            Ok((fetch_uncommitted(&admin, &lags).await?, lags))
-        };
-        let (uncommitted, lags) = signals.run_until_signal(fetch).await?;
+        let fetch = async { Ok(fetch_lags(&admin, &groups).await?) };
+        let Lags {
+            committed: lags,
+            uncommitted,
+        } = signals.run_until_signal(fetch).await?;
         if args.watch && terminal.is_interactive && !args.json {
             // Clears the screen.
             write!(terminal.out, "\x1b[2J\x1b[H")?;
@@ -87,25 +87,56 @@ pub(crate) struct Lag {
     unread: Result<UnreadRecords, ErrorCode>,
 }
 
-/// Returns the lag of the groups in `requested`, or of all groups if `requested` is empty. Retries while a coordinator is
-/// loading or moving to another broker.
-pub(crate) async fn fetch_lags(admin: &Admin, requested: &BTreeSet<&str>) -> Result<Vec<Lag>, ClientError> {
+pub(crate) struct Lags {
+    pub(crate) committed: Vec<Lag>,
+    /// The partitions of the groups' topics that have records but no committed offset, with their end offsets.
+    pub(crate) uncommitted: Vec<(GroupPosition, Option<i64>)>,
+}
+
+/// Returns the lag of the groups in `requested`, or of all groups if `requested` is empty.
+pub(crate) async fn fetch_lags(admin: &Admin, requested: &BTreeSet<&str>) -> Result<Lags, ClientError> {
+    let fetch = || async {
+        let committed = fetch_committed(admin, requested).await?;
+        let uncommitted = fetch_uncommitted(admin, &committed).await?;
+        Ok(Lags { committed, uncommitted })
+    };
+    Box::pin(query_current_brokers(admin, fetch)).await
+}
+
+/// Repeats a query after a retriable error, such as that of a moving coordinator, and whenever the brokers change. It thus waits
+/// for a hung broker only until that is fenced.
+pub(crate) async fn query_current_brokers<T, F: Future<Output = Result<T, ClientError>>>(
+    admin: &Admin,
+    query: impl Fn() -> F,
+) -> Result<T, ClientError> {
     let mut retry = admin.client.retry();
     loop {
-        match fetch_lags_once(admin, requested).await {
-            Err(error) => retry.backoff_after(error).await?,
-            found => return found,
+        let brokers = admin.client.nodes().await?;
+        let change = async {
+            loop {
+                time::sleep(BROKER_POLL_INTERVAL).await;
+                if admin.client.nodes().await.is_ok_and(|current| current != brokers) {
+                    return;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            result = query() => match result {
+                Err(error) => retry.backoff_after(error).await?,
+                found => return found,
+            },
+            () = change => {}
         }
     }
 }
 
-async fn fetch_lags_once(admin: &Admin, requested: &BTreeSet<&str>) -> Result<Vec<Lag>, ClientError> {
+async fn fetch_committed(admin: &Admin, requested: &BTreeSet<&str>) -> Result<Vec<Lag>, ClientError> {
     let is_requested = |group: &str| requested.is_empty() || requested.contains(group);
-    let nodes = admin.client.nodes().await?;
-    let queries = nodes
-        .iter()
-        .map(|node| fetch_group_positions(&admin.client, node.id, is_requested));
-    let mut position = gather_groups(queries, requested, |position| &position.group).await?;
+    let mut position = Vec::new();
+    for node in admin.client.nodes().await? {
+        position.extend(fetch_group_positions(&admin.client, node.id, is_requested).await?);
+    }
     position.sort();
     let unread = admin.client.unread(&position).await?;
     let lag = |position: GroupPosition| Lag {
@@ -115,11 +146,7 @@ async fn fetch_lags_once(admin: &Admin, requested: &BTreeSet<&str>) -> Result<Ve
     Ok(position.into_iter().map(lag).collect())
 }
 
-/// Returns the partitions of the groups' topics that have records but no committed offset, with their end offsets.
-pub(crate) async fn fetch_uncommitted(
-    admin: &Admin,
-    lags: &[Lag],
-) -> Result<Vec<(GroupPosition, Option<i64>)>, ClientError> {
+async fn fetch_uncommitted(admin: &Admin, lags: &[Lag]) -> Result<Vec<(GroupPosition, Option<i64>)>, ClientError> {
     let positions = Vec::from_iter(lags.iter().map(|lag| lag.position.clone()));
     let topics = BTreeSet::from_iter(positions.iter().map(|position| position.partition.topic.as_str()));
     let topics = Vec::from_iter(topics.into_iter().map(str::to_owned));
@@ -282,4 +309,5 @@ impl Lag {
     }
 }
 
+const BROKER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);

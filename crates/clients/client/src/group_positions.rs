@@ -3,8 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use klamm_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use klamm_protocol::messages::list_groups_response::ListedGroup;
 use klamm_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
@@ -84,28 +82,6 @@ pub async fn fetch_group_positions<B: BrokerSender>(
     let mut groups = list_coordinator_groups(brokers, coordinator).await?;
     groups.retain(|group| is_selected(&group.group_id));
     fetch_positions(brokers, coordinator, &groups).await
-}
-
-/// Runs a query of each coordinator, until the results cover the groups `names`. Without names, all queries must succeed.
-pub async fn gather_groups<T>(
-    queries: impl Iterator<Item = impl Future<Output = Result<Vec<T>, ClientError>>>,
-    names: &BTreeSet<&str>,
-    group_of: fn(&T) -> &str,
-) -> Result<Vec<T>, ClientError> {
-    let mut queries = FuturesUnordered::from_iter(queries);
-    let mut missing = names.clone();
-    let mut found = Vec::new();
-    let mut failure = None;
-    while let Some(result) = queries.next().await {
-        match result {
-            Ok(items) => found.extend(items.into_iter().inspect(|item| _ = missing.remove(group_of(item)))),
-            Err(error) => failure = Some(error),
-        }
-        if missing.is_empty() && !names.is_empty() {
-            return Ok(found);
-        }
-    }
-    failure.map_or(Ok(found), Err)
 }
 
 /// Lists all groups on `coordinator`.
@@ -241,29 +217,9 @@ const GROUPS_MAX: usize = 100;
 
 #[cfg(test)]
 mod tests {
-    use futures_util::FutureExt;
     use klamm_protocol::messages::consumer_protocol_assignment;
 
     use super::*;
-
-    #[test]
-    fn a_named_group_needs_only_its_own_coordinator() {
-        let gather = |names: &[&str], other: Option<Result<Vec<&'static str>, ClientError>>| {
-            let query = async |result: Option<_>| match result {
-                Some(result) => result,
-                None => std::future::pending().await,
-            };
-            let queries = [other, Some(Ok(vec!["a"]))].into_iter().map(query);
-            let found = gather_groups(queries, &names.iter().copied().collect(), |name| name).now_or_never();
-            found.map(Result::ok)
-        };
-        for other in [None, Some(Err(ClientError::Closed))] {
-            let unknown = other.as_ref().map(|_| None);
-            assert_eq!(gather(&["a"], other.clone()), Some(Some(vec!["a"])));
-            assert_eq!(gather(&["a", "b"], other.clone()), unknown);
-            assert_eq!(gather(&[], other), unknown);
-        }
-    }
 
     #[test]
     fn the_partitions_of_an_assignment_share_one_copy_of_the_topic_name() {

@@ -75,7 +75,7 @@ pub use error::ClientError;
 pub use fetch::{fetch_partition, fetch_request, fetch_topic, fetched_bytes, fetched_partition};
 pub use group_consumer::{Assignor, GroupConfig, GroupConsumer, GroupProtocol, RebalanceEvent};
 pub use group_positions::{
-    GroupPosition, decode_assignment, fetch_group_positions, fetch_positions, gather_groups, list_coordinator_groups,
+    GroupPosition, decode_assignment, fetch_group_positions, fetch_positions, list_coordinator_groups,
 };
 pub use klamm_sasl::ClientSasl;
 pub use klamm_tls::ClientTls;

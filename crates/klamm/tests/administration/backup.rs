@@ -197,7 +197,7 @@ fn existing_values_are_replaced_only_on_request() {
         );
         let lines = [
             "applied  set log.cleaner.threads=2 for broker 1",
-            "applied  set producer_byte_rate=20 for user 'u'",
+            "applied  set producer_byte_rate=20 for user \"u\"",
         ];
         import(&cluster, "--overwrite --only broker-configs,quotas", 0, &lines).await;
         import(&cluster, "--topic b", 1, &["the file has no topic b"]).await;

@@ -180,14 +180,8 @@ fn users_and_acls_grant_and_revoke_access() {
         shell.check_failure(&format!("{line} --profile alice"), remedy);
     }
     shell.check_failure("schema list --profile alice", "--registry URL");
-    let produce = |options: &str| {
-        combined_output(
-            &shell.pipe("a", &format!("produce orders --profile alice{options}")),
-            true,
-        )
-    };
-    produce("").assert_contains("WARN Cannot check whether topic orders has a schema");
-    produce(" --value-format text").assert_lacks("WARN");
+    // She cannot find the registry, but the topic's records show that it has no schema.
+    combined_output(&shell.pipe("a", "produce orders --profile alice"), true).assert_lacks("WARN");
     assert_eq!(shell.json("acl list"), shell.json("acls --list"));
     assert_eq!(shell.run("acl list --topic orders").matches("PREFIXED").count(), 2);
     shell.check_failure("acl delete alice --topic orders", "No ACL matches");

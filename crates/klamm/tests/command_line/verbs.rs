@@ -30,7 +30,7 @@ fn topic_commands_take_literal_names_and_report_every_failure() {
     shell.run("topic delete a.b missing --if-exists");
     wait_until(|| {
         let listed = shell.run("topics list");
-        let columns = listed.lines().flat_map(|line| line.split_whitespace().take(3));
+        let columns = listed.lines().take(3).flat_map(|line| line.split_whitespace().take(3));
         columns.eq("TOPIC PARTITIONS REPLICAS axb 3 1 orders 1 1".split(' '))
     });
     let topic = &shell.json("topic describe axb")["topics"][0];

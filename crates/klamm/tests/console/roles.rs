@@ -148,7 +148,7 @@ fn a_limited_user_has_exactly_the_permissions_of_the_acls() {
         &FORMS[6..8],
     );
     check("--cluster --operation Create", &[], &FORMS[..1]);
-    check("--cluster --operation Describe", &["/acls", "/brokers/1/clients"], &[]);
+    check("--cluster --operation Describe", &["/brokers/1/clients", "/acls"], &[]);
     check(
         "--cluster --operation DescribeConfigs",
         &["/brokers/1/configs", "/quotas"],

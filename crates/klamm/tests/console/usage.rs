@@ -144,7 +144,7 @@ fn a_quota_is_set_listed_shown_as_throttling_and_removed() {
         true,
     );
     assert!(
-        printed.contains("consume=1.0 KiB/s for client-id other") && printed.contains("that of user a"),
+        printed.contains("consume=1.0 KiB/s for client-id \"other\"") && printed.contains("that of user \"a\""),
         "{printed}"
     );
     console.run("quota remove --client-id job produce");
@@ -285,4 +285,19 @@ fn a_requested_election_is_credited_to_its_client() {
             .any(|row| row[2].contains("changed leader") && row[3].contains("ANONYMOUS"))
             .then_some(())
     });
+}
+
+#[test]
+fn a_group_is_described_once_a_hung_broker_is_fenced() {
+    let console = start_cluster("");
+    console.run("topics --create --topic t --replica-assignment 1,3");
+    console.run("consumer-groups --group g --topic t:0 --reset-offsets --to-earliest --execute");
+    let hung = console.cluster.nodes[2].process.as_ref().unwrap();
+    hung.signal(Signal::STOP);
+    let printed = combined_output(&run_with(&console, "lag g", ""), true);
+    hung.signal(Signal::CONT);
+    assert!(
+        printed.contains("LAG-SECONDS") && printed.contains("no row, such as t-1"),
+        "{printed}"
+    );
 }

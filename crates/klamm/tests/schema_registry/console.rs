@@ -141,7 +141,7 @@ fn pages_show_and_compare_versions_and_encode_json() {
     );
     let produce = |form: &str| console.post("/topics/t/produce", "", form);
     produce("value_subject=t-value&value={}").check(400, &["Cannot encode the value with subject t-value", "cents"]);
-    produce("key_subject=none&key=1").check(400, &["the subject does not exist"]);
+    produce("key_subject=none&key=1&value_format=text").check(400, &["the subject does not exist"]);
     let message = console.get(produce(r#"value_subject=t-value&value={"cents":21}"#).header("location"));
     message.check(200, &["Offset 0", "'cents': 21", "00 00 00 00 02 2a"]);
     assert!(message.text().contains("href=\"/schema?id=2&amp;name=t-value\""));

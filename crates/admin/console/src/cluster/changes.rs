@@ -290,7 +290,7 @@ impl ChangeCollector<'_> {
         let mut first = None;
         let mut is_one_topic = true;
         let mut is_requested = false;
-        // The controller elects preferred leaders both periodically and on request.
+        // An election that does not replace a failed leader may have been requested.
         let mut activity = "";
         for change in self.delta.changed_partitions() {
             let (Some(before), Some(after)) = (change.before, change.after) else {
@@ -320,8 +320,7 @@ impl ChangeCollector<'_> {
                 .zip(kinds)
                 .for_each(|(count, applies)| *count += usize::from(applies));
             is_requested |= is_moved && (after.is_reassigning() || is_cancelled || !before.is_reassigning());
-            if before.leader != after.leader && before.isr == after.isr && after.replicas.first() == Some(&after.leader)
-            {
+            if kinds[1] && (!before.has_leader() || after.isr.contains(&before.leader)) {
                 activity = "Update";
             }
             is_one_topic &= first.get_or_insert(change.topic).id == change.topic.id;

@@ -48,12 +48,7 @@ struct Member {
 pub(super) async fn run(args: &Actions<Action>, session: &Session, terminal: &mut Terminal<'_>) -> Outcome {
     let admin = &session.admin;
     let output = &mut Output::new(terminal, args.json);
-    let names = match &args.action {
-        Action::List => &[],
-        Action::Describe { names } | Action::Delete { names, .. } => &names[..],
-        Action::Seek(args) => std::slice::from_ref(&args.name),
-    };
-    let mut groups = admin.find_groups(&names.iter().map(String::as_str).collect()).await?;
+    let mut groups = Box::pin(lag::query_current_brokers(admin, || admin.list_groups(&[], &[]))).await?;
     groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
     let find_all = |names: &[String]| {
         names
@@ -101,8 +96,11 @@ async fn describe(admin: &Admin, groups: &[&ListedGroup], output: &mut Output<'_
     if groups.iter().any(|group| is_share_group(group)) {
         share_state_topic::warn_if_blocked(&admin.client, output.terminal).await?;
     }
-    let lags = lag::fetch_lags(admin, &groups.iter().map(|group| group.group_id.as_str()).collect()).await?;
-    let uncommitted = lag::fetch_uncommitted(admin, &lags).await?;
+    let names = groups.iter().map(|group| group.group_id.as_str()).collect();
+    let lag::Lags {
+        committed: lags,
+        uncommitted,
+    } = lag::fetch_lags(admin, &names).await?;
     let mut items = Vec::new();
     let mut sections = Vec::new();
     for group in groups {

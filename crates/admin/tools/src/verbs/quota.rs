@@ -136,12 +136,15 @@ pub(super) async fn run(args: &Actions<Action>, session: &Session, terminal: &mu
         let (_, value) = changes.iter().find(|(changed, _)| changed == key)?;
         Some(value.map_or(name.to_string(), |value| format!("{name}={}", format_limit(key, value))))
     });
-    let subject = format!(
-        "{} for {}",
-        Vec::from_iter(limits).join(", "),
-        client_quotas::describe(&entity)
-    );
-    output.print_results(done, "quota", vec![(subject, result)])?;
+    let subject = client_quotas::describe(&entity);
+    if result.is_ok() && !args.json {
+        output.terminal.line(printable(&format!(
+            "{done} {} for {subject}.",
+            Vec::from_iter(limits).join(", ")
+        )))?;
+    } else {
+        output.print_results(done, "quota of", vec![(subject, result)])?;
+    }
     let set = Vec::from_iter(changes.iter().filter_map(|(key, value)| value.map(|_| *key)));
     if !set.is_empty() && !entity.contains_key("user") {
         warn_of_user_quotas(session, &set, output.terminal).await?;

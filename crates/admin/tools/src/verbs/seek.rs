@@ -18,7 +18,7 @@ use crate::terminal::printable;
 #[command(group = clap::ArgGroup::new("position").required(true))]
 pub(super) struct SeekArgs {
     #[arg(value_name = "GROUP", value_parser = clap::builder::NonEmptyStringValueParser::new())]
-    pub(super) name: String,
+    name: String,
     /// Move to start, end, a date and time (UTC by default), or a duration before now
     #[arg(long, value_name = "TIME", group = "position", allow_hyphen_values = true)]
     to: Option<String>,

@@ -133,7 +133,9 @@ impl View {
         let now = terminal.io.clock.monotonic();
         // Reading the sample is traffic too, so it is not repeated for each refresh.
         if let Some(topic) = &args.topic
-            && sample.as_ref().is_none_or(|sample| now.since(sample.at) >= args.window)
+            && sample.as_ref().is_none_or(|sample| {
+                sample.keys.as_ref().is_ok_and(Vec::is_empty) || now.since(sample.at) >= args.window
+            })
         {
             let keys = Box::pin(sample_keys(session, topic, &usage.partitions, args.window, terminal)).await;
             *sample = Some(KeySample {

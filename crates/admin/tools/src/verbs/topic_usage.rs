@@ -28,7 +28,10 @@ pub(super) async fn print_list(admin: &Admin, mut items: Vec<Value>, output: &mu
         let size = partitions.map(|sizes| sizes.values().sum::<u64>());
         let used = by_topic.get(name).map(|usage| **usage).unwrap_or_default();
         let mut row = item.clone();
-        (item["sizeBytes"], row["sizeBytes"]) = (json!(size), json!(size.map(|size| ByteSize(size).to_string())));
+        (item["sizeBytes"], row["sizeBytes"]) = (
+            json!(size),
+            json!(size.map_or("?".to_owned(), |size| ByteSize(size).to_string())),
+        );
         for (field, time) in [("lastWriteAt", used.last_write), ("lastReadAt", used.last_read)] {
             let unknown = (!usage.uncounted.is_empty()).then(|| "?".to_owned());
             (item[field], row[field]) = (json!(time), json!(time.map(|ms| format_age(ms, now_ms)).or(unknown)));

@@ -1,6 +1,6 @@
 //! Lists, describes and deletes groups of all types, and manages their offsets.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use klamm_protocol::messages::alter_share_group_offsets_request as alter;
 use klamm_protocol::messages::alter_share_group_offsets_response::AlterShareGroupOffsetsResponse;
@@ -102,24 +102,12 @@ impl Admin {
         };
         let mut groups = Vec::new();
         for node in self.client.nodes().await? {
-            groups.extend(self.list_groups_of(node.id, &request).await?);
+            let code = |r: &ListGroupsResponse| ErrorCode(r.error_code);
+            let response = self.call("listGroups", Target::Node(node.id), &request, code).await?;
+            ClientError::check(response.error_code, None)?;
+            groups.extend(response.groups);
         }
         Ok(groups)
-    }
-
-    /// Lists the groups of enough brokers to include `names`, so that it does not wait for another broker that hangs.
-    pub async fn find_groups(&self, names: &BTreeSet<&str>) -> Result<Vec<ListedGroup>, ClientError> {
-        let request = ListGroupsRequest::default();
-        let nodes = self.client.nodes().await?;
-        let queries = nodes.iter().map(|node| self.list_groups_of(node.id, &request));
-        crate::gather_groups(queries, names, |group| &group.group_id).await
-    }
-
-    async fn list_groups_of(&self, node: i32, request: &ListGroupsRequest) -> Result<Vec<ListedGroup>, ClientError> {
-        let code = |r: &ListGroupsResponse| ErrorCode(r.error_code);
-        let response = self.call("listGroups", Target::Node(node), request, code).await?;
-        ClientError::check(response.error_code, None)?;
-        Ok(response.groups)
     }
 
     /// Finds a group's coordinator.

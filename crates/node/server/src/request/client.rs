@@ -79,13 +79,6 @@ impl Client {
             .for_each(|usage| usage.add_for_topic(partition.topic_id(), counts));
     }
 
-    /// Adds the throttle time of the current response to the usage of these partitions' topics.
-    pub(crate) fn count_throttle<'a>(&self, partitions: impl Iterator<Item = &'a Partition>) {
-        if let Some(usage) = &self.usage {
-            usage.throttle_topics(partitions.map(Partition::topic_id));
-        }
-    }
-
     pub(crate) fn runs_klamm(&self) -> bool {
         self.traits.is_klamm.load(Ordering::Relaxed)
     }

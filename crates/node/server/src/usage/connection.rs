@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use foldhash::fast::FixedState;
-use hashbrown::{HashMap, HashSet};
+use hashbrown::HashMap;
 use klamm_channels::UsageKey;
 use klamm_io::Monotonic;
 use klamm_types::Uuid;
@@ -33,9 +33,10 @@ pub(super) struct PendingUsage {
     software: Box<str>,
     total: Counts,
     topics: TopicCounts,
-    /// The part of a throttle that has not been counted yet, and the topics of the throttled request.
-    throttle: Option<Range<Monotonic>>,
-    throttled_topics: HashSet<Uuid, FixedState>,
+    /// The part of a throttle that has not been counted yet.
+    throttle: Range<Monotonic>,
+    /// The topics that the connection has used last. A throttle delays all of them.
+    recent_topics: Vec<Uuid>,
 }
 
 pub(super) struct CollectedUsage {
@@ -92,15 +93,7 @@ impl ConnectionUsage {
         let now = self.meter.clock.monotonic();
         let mut pending = self.pending.lock();
         pending.count_throttle(now);
-        let end = pending.throttle.as_ref().map_or(now, |earlier| earlier.end);
-        pending.throttle = Some(now..end.max(now.plus(duration)));
-    }
-
-    /// Lets the throttle that is about to start also count for these topics.
-    pub(crate) fn throttle_topics(&self, topics: impl Iterator<Item = Uuid>) {
-        let mut pending = self.pending.lock();
-        pending.count_throttle(self.meter.clock.monotonic());
-        pending.throttled_topics.extend(topics);
+        pending.throttle = now..pending.throttle.end.max(now.plus(duration));
     }
 
     /// Adds to a topic's counts. Only its traffic also counts for the client, because one request can concern many topics.
@@ -132,6 +125,12 @@ impl PendingUsage {
     /// Removes the counts. Returns `None` if there are none.
     pub(super) fn take(&mut self, now: Monotonic) -> Option<CollectedUsage> {
         self.count_throttle(now);
+        if !self.topics.is_empty() {
+            self.recent_topics = Vec::from_iter(self.topics.keys().copied());
+        }
+        for topic in self.recent_topics.iter().filter(|_| self.total.throttle_ms > 0) {
+            self.topics.entry(*topic).or_default().throttle_ms = self.total.throttle_ms;
+        }
         let client = self
             .client
             .as_ref()
@@ -144,19 +143,9 @@ impl PendingUsage {
     }
 
     fn count_throttle(&mut self, now: Monotonic) {
-        let Some(Range { start, end }) = self.throttle.take() else {
-            return;
-        };
-        let elapsed_ms = now.min(end).since(start).as_millis() as u64;
+        let elapsed_ms = now.min(self.throttle.end).since(self.throttle.start).as_millis() as u64;
         self.total.throttle_ms += elapsed_ms;
-        for topic in &self.throttled_topics {
-            self.topics.entry(*topic).or_default().throttle_ms += elapsed_ms;
-        }
-        if now < end {
-            self.throttle = Some(start.plus(Duration::from_millis(elapsed_ms))..end);
-        } else {
-            self.throttled_topics = HashSet::default();
-        }
+        self.throttle.start = self.throttle.start.plus(Duration::from_millis(elapsed_ms));
     }
 }
 

@@ -17,7 +17,7 @@ use crate::usage::Counts;
 pub(super) fn write_response(request: &mut PendingProduce, out: &mut ResponseBuffer) -> Result<(), RequestError> {
     let mut failures = 0;
     let throttle_time_ms = request.throttle_ms();
-    count_failures(request, throttle_time_ms);
+    count_failures(request);
     out.delay = request.delay.take();
     let mut appends = std::mem::take(&mut request.appends).into_iter();
     let mut response = ProduceResponse {
@@ -60,8 +60,8 @@ pub(super) fn write_response(request: &mut PendingProduce, out: &mut ResponseBuf
     }
 }
 
-/// Adds the errors and the throttling to the usage of the request's topics.
-fn count_failures(request: &PendingProduce, throttle_ms: i32) {
+/// Adds the errors to the usage of the request's topics.
+fn count_failures(request: &PendingProduce) {
     let error = Counts {
         errors: 1,
         ..Counts::default()
@@ -69,11 +69,6 @@ fn count_failures(request: &PendingProduce, throttle_ms: i32) {
     let failed = request.appends.iter().filter(|append| append.reply.error_code != 0);
     for partition in failed.filter_map(|append| append.partition.as_deref()) {
         request.client.count_for_topic(partition, &error);
-    }
-    if throttle_ms > 0 {
-        request
-            .client
-            .count_throttle(request.appends.iter().filter_map(|append| append.partition.as_deref()));
     }
 }
 
