@@ -132,16 +132,10 @@ pub(super) async fn run(args: &Actions<Action>, session: &Session, terminal: &mu
     let result = results
         .pop_first()
         .map_or(Err(ClientError::Closed), |(_, result)| result);
-    let limits = LIMITS.iter().filter_map(|(name, key)| {
-        let (_, value) = changes.iter().find(|(changed, _)| changed == key)?;
-        Some(value.map_or(name.to_string(), |value| format!("{name}={}", format_limit(key, value))))
-    });
     let subject = client_quotas::describe(&entity);
     if result.is_ok() && !args.json {
-        output.terminal.line(printable(&format!(
-            "{done} {} for {subject}.",
-            Vec::from_iter(limits).join(", ")
-        )))?;
+        let sentence = format!("{done} {} for {subject}.", describe_changes(&changes));
+        output.terminal.line(printable(&sentence))?;
     } else {
         output.print_results(done, "quota of", vec![(subject, result)])?;
     }
@@ -150,6 +144,15 @@ pub(super) async fn run(args: &Actions<Action>, session: &Session, terminal: &mu
         warn_of_user_quotas(session, &set, output.terminal).await?;
     }
     Ok(())
+}
+
+/// Lists limits by their names, with the values of those that are set.
+fn describe_changes(changes: &[(&str, Option<f64>)]) -> String {
+    let limits = LIMITS.iter().filter_map(|(name, key)| {
+        let (_, value) = changes.iter().find(|(changed, _)| changed == key)?;
+        Some(value.map_or(name.to_string(), |value| format!("{name}={}", format_limit(key, value))))
+    });
+    Vec::from_iter(limits).join(", ")
 }
 
 /// Names a user quota that overrides one of the limits `keys` of a client ID.

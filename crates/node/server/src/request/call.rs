@@ -54,7 +54,7 @@ impl Call<'_> {
             version: self.version,
             to: self.to,
             client: self.client.clone(),
-            client_id: self.client_id.map(SmallVec::from_slice_copy),
+            client_id: self.client_id.map(SmallVec::from),
         }
     }
 

@@ -126,7 +126,7 @@ impl ResponseBuffer {
         }
         let Some(first) = splices.first() else { return Ok(()) };
         // Records from the tail cache are inserted between the encoded fields, so that the response is sent as one buffer.
-        let fields = SmallVec::<u8, { 4 * USUAL_REPLY_BYTES_MAX }>::from_slice_copy(&self.bytes[first.position..]);
+        let fields = SmallVec::<u8, { 4 * USUAL_REPLY_BYTES_MAX }>::from(&self.bytes[first.position..]);
         self.bytes.truncate(first.position);
         let mut copied = 0;
         for splice in &splices {
