@@ -146,7 +146,8 @@ fn a_client_needs_no_retry_after_a_start_or_a_restart() {
         let mut fixture = Fixture::start(temporary.path(), &options);
         fixture.check_needs_no_retry(nodes_count);
         for url in fixture.ready["schemaRegistryUrl"].as_str().unwrap().split(',') {
-            assert_eq!(RegistryApi::new(url).get("/subjects"), (200, json!([])));
+            let status = if settings == ACLS { 401 } else { 200 };
+            assert_eq!(RegistryApi::new(url).get("/subjects").0, status);
         }
         assert!(!fixture.control("kill", Some(1))[0]);
         assert!(fixture.control("start", Some(1))[0]);
