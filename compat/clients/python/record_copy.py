@@ -14,7 +14,7 @@ from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
 
-BROKER, REGISTRY_URL, _, KLAMM, JAVA_PRODUCER = sys.argv[1:]
+BROKER, REGISTRY_URL, _CONSOLE_URL, KLAMM, JAVA_PRODUCER = sys.argv[1:]
 TIMEOUT_SECONDS = 30
 RECORD_COUNT = 30_000
 KEYS = [f"customer-{number}" for number in range(300)]
