@@ -20,7 +20,7 @@ RECORD_COUNT = 30_000
 KEYS = [f"customer-{number}" for number in range(300)]
 FIELDS = [{"name": "number", "type": "int"}, {"name": "note", "type": "string"}]
 SCHEMA = json.dumps({"type": "record", "name": "Order", "fields": FIELDS})
-COPY = ["copy", "dead", "orders", "--repartition", "--group", "replay"]
+COPY = ["copy", "dead", "orders", "--repartition", "--partitioner", "murmur2", "--group", "replay"]
 
 registry = SchemaRegistryClient({"url": REGISTRY_URL})
 consumer = Consumer({"bootstrap.servers": BROKER, "group.id": "replay", "enable.auto.commit": False})
