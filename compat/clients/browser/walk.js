@@ -88,10 +88,11 @@ async function produceAndFollow(page, browser) {
 
   await shows(follower, MARKUP, "td");
   await follower.locator("td summary").click();
-  tool("console-producer --topic notes", Buffer.from([0, 1, 0x3c, 0x0a]));
-  await shows(follower, "00 01 3c binary");
   assert.deepEqual(await follower.locator("td [open] dd").allInnerTexts(), [MARKUP]);
   await judge(follower);
+  await follower.locator("td summary").click();
+  tool("console-producer --topic notes", Buffer.from([0, 1, 0x3c, 0x0a]));
+  await shows(follower, "00 01 3c binary");
   for (const tab of [page, follower]) assert.equal(await tab.locator("main img, main script").count(), 0);
   await follower.close();
 }
@@ -184,8 +185,12 @@ async function lookAtABroker(page) {
   await go(page, button(page, "Search"));
   assert.equal(await page.locator("#partitions tbody tr").count(), 1);
   await go(page, link(page, "Clients"));
-  await shows(page, /^warehouse-1.*User:ANONYMOUS127\.0\.0\.1/, "tr");
+  await shows(page, /^warehouse-1User:ANONYMOUS · 127\.0\.0\.1/, "tr");
   await judge(page, { wide: "clients" });
+  await page.goBack();
+  await go(page, link(page.locator("main"), "Clients"));
+  await shows(page, "The rates cover");
+  await judge(page);
   await go(page, link(page, "Configuration"));
   await page.getByLabel("Find in the configuration").fill("console users");
   await go(page, button(page, "Search"));
@@ -412,7 +417,7 @@ async function secured(page) {
   await shows(page, /^tilltill-1–1 MiB\/s–50 %/, "tr");
   await judge(page, { wide: "quotas" });
   await page.goto("/topics/salaries");
-  assert.deepEqual(await page.locator("nav.tabs a").allInnerTexts(), ["Overview", "Messages", "Configuration"]);
+  assert.deepEqual(await page.locator("nav.tabs a").allInnerTexts(), ["Overview", "Messages", "Configuration", "Clients"]);
   await page.goto("/topics/salaries/delete");
   await shows(page, "Your role in the console is read-only.");
   await go(page, button(page, "Log out bob"));
