@@ -59,6 +59,9 @@ impl KeyForms {
 
     /// Checks a key with its schema ID, if it has one. The error is a lowercase clause.
     pub fn check(&self, key: &[u8], envelope: Option<Envelope<'_>>, origin: KeyOrigin) -> Result<(), String> {
+        if key.is_empty() || self.forms.is_empty() {
+            return Ok(());
+        }
         let form = KeyForm::of(key, envelope);
         // A binary number or UUID can look like text or like a schema ID.
         let is_fixed_size = origin == KeyOrigin::Unknown
@@ -68,7 +71,7 @@ impl KeyForms {
         let has_other_versions =
             form.has_schema() && self.forms.iter().any(|other| other.has_schema() && *other != form);
         let fits = self.forms.contains(&form) && (origin == KeyOrigin::SelectedSchema || !has_other_versions);
-        if fits || is_fixed_size || key.is_empty() || self.forms.is_empty() {
+        if fits || is_fixed_size {
             return Ok(());
         }
         let known = Vec::from_iter(self.forms.iter().take(FORMS_SHOWN).map(KeyForm::to_string)).join(" and ");

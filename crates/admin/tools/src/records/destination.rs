@@ -149,7 +149,8 @@ impl<'a> Destination<'a> {
         if self.placement.is_none() && record.key.is_some() && !keeps_partition {
             self.placement = Some(Box::pin(self.learn_placement()).await?);
         }
-        if record.key.is_some() && self.key_origin.is_some() {
+        let has_deepest_sample = matches!(self.sample, Some((SampleDepth::Keys, _)));
+        if record.key.is_some() && self.key_origin.is_some() && !has_deepest_sample {
             let has_schema = find_envelope(record, RecordPart::Key).is_some();
             let depth = if has_schema && self.key_origin != Some(KeyOrigin::Unknown) {
                 SampleDepth::Keys

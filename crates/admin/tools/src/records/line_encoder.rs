@@ -236,9 +236,7 @@ impl<'a> LineEncoder<'a> {
         let (key, value) = match self.args.key_separator.as_ref().zip(input) {
             None => (self.args.key.as_deref().map(str::as_bytes), input),
             Some((separator, line)) => {
-                let at = line
-                    .windows(separator.len())
-                    .position(|window| window == separator.as_bytes());
+                let at = memchr::memmem::find(line, separator.as_bytes());
                 let at = at.ok_or_else(|| format!("it has no key separator {separator:?}"))?;
                 (Some(&line[..at]), Some(&line[at + separator.len()..]))
             }
