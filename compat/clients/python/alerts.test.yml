@@ -35,3 +35,19 @@ tests:
       - expr: *firing
         eval_time: 140m
         exp_samples: []
+  - name: the alert for a stuck group continues when its leader's restart resets the lag in seconds
+    interval: 1m
+    input_series:
+      - {series: klamm_build_info, values: 1+0x60}
+      - {series: kafka_controller_kafkacontroller_activecontrollercount, values: 1+0x60}
+      - {series: 'kafka_consumergroup_lag_seconds{consumergroup="g",topic="t"}', values: 0+60x19 0+60x19 0+0x20}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 23m
+        exp_samples: &behind [{labels: '{alertname="GroupFallsBehind"}', value: 1}]
+      - expr: *firing
+        eval_time: 28m
+        exp_samples: *behind
+      - expr: *firing
+        eval_time: 47m
+        exp_samples: []

@@ -18,8 +18,7 @@ use serde_json::{Value, json};
 use crate::assertions::AssertText;
 use crate::process::{klamm, run_with_input, success_output, tool_command, words};
 
-const ACLS: &str = "--override authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer \
-                    --override allow.everyone.if.no.acl.found=true --override super.users=User:admin";
+const AUTHORIZER: &str = "--override authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
 struct Fixture {
     process: Process,
@@ -139,15 +138,19 @@ fn a_client_needs_no_retry_after_a_start_or_a_restart() {
         (1, ""),
         (3, ""),
         (3, "--override offsets.topic.num.partitions=7"),
-        (3, ACLS),
+        (3, AUTHORIZER),
     ] {
         let temporary = tempfile::tempdir().unwrap();
         let options = format!("--nodes {nodes_count} --topic orders:6 {settings}");
         let mut fixture = Fixture::start(temporary.path(), &options);
         fixture.check_needs_no_retry(nodes_count);
         for url in fixture.ready["schemaRegistryUrl"].as_str().unwrap().split(',') {
-            let status = if settings == ACLS { 401 } else { 200 };
-            assert_eq!(RegistryApi::new(url).get("/subjects").0, status);
+            let response = RegistryApi::new(url).get("/subjects");
+            if settings == AUTHORIZER {
+                assert_eq!(response.0, 401);
+            } else {
+                assert_eq!(response, (200, json!([])));
+            }
         }
         assert!(!fixture.control("kill", Some(1))[0]);
         assert!(fixture.control("start", Some(1))[0]);
@@ -288,6 +291,14 @@ fn a_failed_start_names_its_cause_and_leaves_no_file() {
         ),
         ("--override cleanup.policy=compact", "Did you mean log.cleanup.policy?"),
         ("--override KAFKA_NUM_PARTITIONS=2", "Did you mean num.partitions?"),
+        (
+            &format!("{AUTHORIZER} --override super.users=User:admin"),
+            "let the clients authenticate",
+        ),
+        (
+            &format!("{AUTHORIZER} --nodes 3 --override allow.everyone.if.no.acl.found=true"),
+            "let the clients authenticate",
+        ),
         ("--topic orders:0", "expected NAME or NAME:PARTITIONS"),
         ("--topic a --topic a:2", "the topic a is listed twice"),
         ("--topic a/b", "cannot create the topic 'a/b'"),

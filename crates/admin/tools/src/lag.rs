@@ -227,7 +227,7 @@ pub(crate) fn explain_figures(lags: &[Lag], terminal: &mut Terminal<'_>) -> Outc
     };
     if let Some(lag) = lags.iter().find(lacks_time) {
         terminal.error_line(format!(
-            "LAG-SECONDS needs a leader that runs Klamm 0.6 or later, which {} lacks.",
+            "The leader of {} has not reported LAG-SECONDS. Apache Kafka and Klamm 0.5.0 cannot measure it.",
             lag.position.partition
         ))?;
     }

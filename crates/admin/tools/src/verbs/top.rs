@@ -223,7 +223,7 @@ impl View {
             format_section(KEYS, &self.keys),
             self.key_error
                 .iter()
-                .map(|reason| format!("The keys were not sampled, which needs Read on the topic. {reason}\n"))
+                .map(|reason| format!("The topic's records could not be read to sample the keys: {reason}\n"))
                 .collect(),
         ];
         Vec::from_iter(sections.into_iter().filter(|text| !text.is_empty())).join("\n")

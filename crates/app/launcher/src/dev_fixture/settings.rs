@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use klamm_config::{Properties, keys};
 
 use super::node::FixtureNode;
@@ -33,15 +33,31 @@ pub(super) fn read_overrides(pairs: &[(String, String)], nodes_count: u16) -> an
         }
         overrides.set(key, value);
     }
-    // The nodes are anonymous to each other. Only a single node can start by the rule for resources without ACLs.
-    let restricts_anonymous_clients = nodes_count == 1
-        && overrides.get("allow.everyone.if.no.acl.found") == Some("true")
-        && !overrides.contains("listener.security.protocol.map");
-    if has_authorizer(&overrides) && !restricts_anonymous_clients {
-        let users = format!("{};User:ANONYMOUS", overrides.get("super.users").unwrap_or_default());
-        overrides.set("super.users", users.trim_start_matches(';'));
+    if has_authorizer(&overrides) {
+        authorize_nodes(&mut overrides, nodes_count)?;
     }
     Ok(overrides)
+}
+
+/// Makes the anonymous user of the nodes' own listeners a super user. Fails if that would lift the test's limits on its clients.
+fn authorize_nodes(overrides: &mut Properties, nodes_count: u16) -> anyhow::Result<()> {
+    let users = overrides.get("super.users").unwrap_or_default().to_owned();
+    if users.split(';').any(|user| user.trim() == ANONYMOUS) {
+        return Ok(());
+    }
+    let allows_everyone = overrides.get("allow.everyone.if.no.acl.found");
+    let has_limits = !users.is_empty() || allows_everyone.is_some();
+    if has_limits && !overrides.contains("listener.security.protocol.map") {
+        // Only a single node can start by the rule for resources without ACLs.
+        ensure!(
+            nodes_count == 1 && allows_everyone == Some("true"),
+            "the nodes must be super users, and are {ANONYMOUS} like the clients. To test ACLs, let the clients authenticate \
+             with listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT. Otherwise add {ANONYMOUS} to super.users."
+        );
+    } else {
+        overrides.set("super.users", format!("{users};{ANONYMOUS}").trim_start_matches(';'));
+    }
+    Ok(())
 }
 
 /// Returns the properties of `node`, which is one of `nodes`.
@@ -109,4 +125,5 @@ const OWN_KEYS: [&str; 6] = [
     "metadata.log.dir",
     "port",
 ];
+const ANONYMOUS: &str = "User:ANONYMOUS";
 const INTERNAL_LISTENER: &str = "FIXTURE";
