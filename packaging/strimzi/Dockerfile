@@ -4,7 +4,7 @@
 
 # Strimzi's Kafka image, in the version that matches the operator.
 ARG STRIMZI_IMAGE
-ARG KLAMM_IMAGE=localhost/klamm:0.5.0
+ARG KLAMM_IMAGE=localhost/klamm:0.6.0
 
 FROM ${KLAMM_IMAGE} AS klamm
 

@@ -1,7 +1,7 @@
 # One node. Programs on this machine connect to localhost:9092, and other services of this file to kafka:19092.
 services:
   kafka:
-    image: localhost/klamm:0.5.0
+    image: localhost/klamm:0.6.0
     read_only: true
     ports:
       - 127.0.0.1:9092:9092

@@ -1,7 +1,7 @@
 # Three nodes that tolerate the loss of one. Programs on this machine connect to localhost:9092, localhost:9093 and
 # localhost:9094, and other services of this file to kafka-1:19092, kafka-2:19092 and kafka-3:19092.
 x-node: &node
-  image: localhost/klamm:0.5.0
+  image: localhost/klamm:0.6.0
   read_only: true
   # The last node to stop has no controller for its controlled shutdown, and is killed after this time.
   stop_grace_period: 10s
