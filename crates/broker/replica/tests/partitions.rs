@@ -86,9 +86,27 @@ fn roles_follow_the_metadata() {
 
         broker.set_leader(0, OTHER_NODE, &[OTHER_NODE]).await;
         assert!(!partition.is_leader());
-        let lost = Commit::Lost(ErrorCode::NOT_LEADER_OR_FOLLOWER);
-        assert_eq!(partition.commit_of(Offset(0), LeaderEpoch(1)), lost);
     });
+}
+
+#[test]
+fn a_committed_append_stays_committed_after_the_isr_shrinks_or_the_leader_changes() {
+    for (leader, isr) in [(-2, NODE.0), (OTHER_NODE, OTHER_NODE)] {
+        sim::run(3, |simulation| async move {
+            let mut broker = TestBroker::with_two_replicas(&simulation, NODE.0).await;
+            let partition = broker.partition("orders", 0);
+            broker.append("orders", 0, &["a"]).unwrap();
+            broker.set_leader(0, -2, &[NODE.0]).await;
+            broker.set_leader(0, -2, &[NODE.0, OTHER_NODE]).await;
+            broker.append("orders", 0, &["b"]).unwrap();
+            let raised = topic_config_record("orders", "min.insync.replicas", "2");
+            broker.apply(&[raised]).await;
+            broker.set_leader(0, leader, &[isr]).await;
+            assert_eq!(partition.commit_of(Offset(0), LeaderEpoch(0)), Commit::Done);
+            assert_ne!(partition.commit_of(Offset(1), LeaderEpoch(0)), Commit::Done);
+            assert_ne!(partition.commit_of(Offset(0), LeaderEpoch(1)), Commit::Done);
+        });
+    }
 }
 
 #[test]

@@ -79,21 +79,18 @@ impl<'a> From<&'a mut [u8]> for Submission<'a> {
 }
 
 impl Partition {
-    /// Returns whether the records up to `last_offset`, appended in `leader_epoch`, are committed. The epoch may have
-    /// increased since, provided that this broker remained the leader.
+    /// Returns whether the records up to `last_offset`, appended in `leader_epoch`, are committed. The result does not depend on
+    /// when the caller checks: a commit outlasts a smaller ISR and the end of the leadership.
     pub fn commit_of(&self, last_offset: Offset, leader_epoch: LeaderEpoch) -> Commit {
         let state = self.state.lock();
-        let leader = match state.check_led_since(leader_epoch) {
-            Ok(leader) => leader,
-            Err(error) => return Commit::lost(&error),
-        };
-        if state.log.as_ref().is_none_or(|log| log.high_watermark() <= last_offset) {
-            Commit::Waiting
-        } else if leader.maximal_in_sync_count() >= state.in_sync_min(leader) {
-            Commit::Done
-        } else {
-            // The records are committed, but the ISR has since shrunk below the minimum.
-            Commit::Lost(ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND)
+        if state.last_commit.covers(last_offset, leader_epoch) {
+            return Commit::Done;
+        }
+        match state.check_led_since(leader_epoch).and(state.log()) {
+            // The original of a retried batch can precede this leader's own commits.
+            Ok(log) if log.high_watermark() > last_offset => Commit::Done,
+            Ok(_) => Commit::Waiting,
+            Err(error) => Commit::lost(&error),
         }
     }
 

@@ -34,6 +34,14 @@ pub struct Leader {
     has_resigned: bool,
 }
 
+/// The high watermark that a leadership has reached. It outlasts the leadership, because a response can wait behind earlier ones.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LastCommit {
+    since: LeaderEpoch,
+    epoch: LeaderEpoch,
+    high_watermark: Offset,
+}
+
 /// The in-sync replicas, including the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Isr {
@@ -78,6 +86,18 @@ pub struct LogEnds {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IsrProposal {
     pub isr: Vec<(NodeId, BrokerEpoch)>,
+}
+
+impl LastCommit {
+    pub(super) const NONE: Self = Self {
+        since: LeaderEpoch::NONE,
+        epoch: LeaderEpoch::NONE,
+        high_watermark: Offset::ZERO,
+    };
+
+    pub(super) fn covers(self, last_offset: Offset, appended_in: LeaderEpoch) -> bool {
+        last_offset < self.high_watermark && (self.since..=self.epoch).contains(&appended_in)
+    }
 }
 
 impl Leader {
@@ -157,6 +177,14 @@ impl Leader {
         (self.since..=self.epoch).contains(&epoch)
     }
 
+    pub(super) fn describe_commit(&self, high_watermark: Offset) -> LastCommit {
+        LastCommit {
+            since: self.since,
+            epoch: self.epoch,
+            high_watermark,
+        }
+    }
+
     pub(super) fn resign(&mut self) {
         self.has_resigned = true;
     }
@@ -183,13 +211,6 @@ impl Leader {
     pub fn waits_for(&self, replica: NodeId) -> bool {
         let is_joining = |progress: &Progress| progress.replica == replica && progress.is_joining;
         self.isr.maximal_contains(replica) || self.progress.iter().any(is_joining)
-    }
-
-    /// Returns the size of the maximal ISR, which includes proposed members.
-    pub fn maximal_in_sync_count(&self) -> usize {
-        let proposed = self.isr.proposed.as_deref().unwrap_or_default();
-        let new = proposed.iter().filter(|node| !self.isr.committed.contains(node));
-        self.isr.committed.len() + new.count()
     }
 
     /// Records a follower's fetch. `own_end` is the leader's log end offset.
@@ -554,7 +575,7 @@ mod tests {
             assert_eq!(proposal, joining.then(|| vec![1, 2]), "{offset}");
         }
         // A proposed member counts toward the maximal ISR, whether or not the controller has accepted the proposal yet.
-        assert_eq!((leader.in_sync_count(), leader.maximal_in_sync_count()), (1, 2));
+        assert_eq!(leader.in_sync_count(), 1);
         assert_eq!(high_watermark(&leader, 8), Some(6));
         assert_eq!(
             isr_change(&mut leader, 8, 6, 2, &[]),
@@ -624,7 +645,6 @@ mod tests {
         assert_eq!(isr_change(&mut leader, 40, 3, 30, &[]), None);
         assert_eq!(isr_change(&mut leader, 40, 3, 41, &[]), Some(vec![1, 3]));
         assert_eq!(high_watermark(&leader, 40), Some(3));
-        assert_eq!(leader.maximal_in_sync_count(), 3);
         leader.continue_leading(&registration(5, &[1, 2, 3], &[1, 3]), Offset(40), at(42));
         assert_eq!(high_watermark(&leader, 40), Some(30));
         // A fully caught-up replica stays in sync regardless of when it last fetched.

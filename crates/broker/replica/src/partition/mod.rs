@@ -148,6 +148,7 @@ impl Partition {
             writes: WriteQueue::default(),
             validator: None,
             role: Role::None,
+            last_commit: leader::LastCommit::NONE,
             partition_epoch: PartitionEpoch(-1),
             config,
             reported: None,

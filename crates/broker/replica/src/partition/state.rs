@@ -10,6 +10,7 @@ use klamm_metadata::PartitionRegistration;
 use klamm_types::{LeaderEpoch, NodeId, Offset, PartitionEpoch, TopicPartition};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
+use super::leader::LastCommit;
 use super::log_slot::LogSlot;
 use super::work_queues::{Count, Tracking, Work};
 use super::write_queue::WriteQueue;
@@ -33,6 +34,7 @@ pub(super) struct ReplicaState {
     /// The validator for the current configuration, once a batch has needed it.
     pub(super) validator: Option<Arc<BatchValidator>>,
     pub(super) role: Role,
+    pub(super) last_commit: LastCommit,
     /// The partition epoch of the registration that the role is based on.
     pub(super) partition_epoch: PartitionEpoch,
     pub(super) config: PartitionConfig,
@@ -209,8 +211,11 @@ impl ReplicaState {
             return false;
         }
         let reached = leader.high_watermark(log.acknowledgeable_end());
-        let reached = reached.filter(|reached| *reached > log.high_watermark());
-        reached.is_some_and(|reached| self.change_idle_log(|log| log.set_high_watermark(reached)).is_ok())
+        let Some(reached) = reached.filter(|reached| *reached > log.high_watermark()) else {
+            return false;
+        };
+        self.last_commit = leader.describe_commit(reached);
+        self.change_idle_log(|log| log.set_high_watermark(reached)).is_ok()
     }
 }
 
