@@ -58,7 +58,13 @@ impl Controller {
             }
         };
         let failover = failover.filter(|_| !records.is_empty());
-        if response.error_code == 0 && has_field(&request, WITHDRAWAL_TAG) {
+        let cluster = &self.image().cluster;
+        let honors_consent =
+            response.error_code == 0 && !self.sessions.may_have_successor_that_ignores_consent(cluster);
+        if honors_consent && has_field(&request, SESSION_TIMEOUT_TAG) {
+            response.unknown_tagged_fields.push((CONSENT_TAG, Default::default()));
+        }
+        if honors_consent && has_field(&request, WITHDRAWAL_TAG) {
             let offset = context.next_offset + records.len() as i64;
             records.push(MetadataRecord::NoOp(NoOpRecord::default()));
             let confirmation = offset.0.to_be_bytes().to_vec();
@@ -147,7 +153,7 @@ impl Controller {
             let timeout = self.config.session_timeout_ms.to_be_bytes().to_vec();
             response
                 .unknown_tagged_fields
-                .extend([(SESSION_TIMEOUT_TAG, timeout.into()), (CONSENT_TAG, Default::default())]);
+                .push((SESSION_TIMEOUT_TAG, timeout.into()));
         }
         let queries = if response.is_fenced {
             Vec::new()
@@ -267,7 +273,7 @@ pub(crate) fn read_symptoms(request: &BrokerHeartbeatRequest) -> Heartbeat {
     }
 }
 
-fn has_field(request: &BrokerHeartbeatRequest, wanted: u32) -> bool {
+pub(crate) fn has_field(request: &BrokerHeartbeatRequest, wanted: u32) -> bool {
     request.unknown_tagged_fields.iter().any(|(tag, _)| *tag == wanted)
 }
 

@@ -14,13 +14,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_healing::Arbiter;
-use klamm_metadata::{BrokerRegistration, ClusterImage};
+use klamm_metadata::{BrokerRegistration, ClusterImage, recognizes_every_retry};
 use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
+use klamm_protocol::private_tags::SESSION_TIMEOUT_TAG;
 use klamm_types::{BrokerEpoch, NodeId, Offset, Timestamp};
 
 use crate::ControllerConfig;
-use crate::broker_heartbeat::read_symptoms;
+use crate::broker_heartbeat::{has_field, read_symptoms};
 use crate::request::{Connectivity, ConnectivityChange};
 
 #[derive(Clone, Debug)]
@@ -63,6 +64,8 @@ struct Session {
     is_demoted: bool,
     /// Whether the last heartbeat came from a fenced broker that was not ready to be unfenced.
     is_starting: bool,
+    /// Whether the last heartbeat came from Klamm 0.5.0.
+    is_previous_release: bool,
 }
 
 impl Session {
@@ -76,6 +79,7 @@ impl Session {
             is_fenced_by_disconnect: false,
             is_demoted: false,
             is_starting: false,
+            is_previous_release: false,
         }
     }
 
@@ -199,6 +203,9 @@ impl BrokerSessions {
         let session = session.or_insert_with(|| Session::new(now));
         session.touch(now, is_fenced);
         session.is_starting = is_fenced && heartbeat.want_fence && !heartbeat.want_shut_down;
+        let is_unmarked = |broker: &BrokerRegistration| !recognizes_every_retry(broker.incarnation_id);
+        session.is_previous_release =
+            has_field(heartbeat, SESSION_TIMEOUT_TAG) && cluster.broker(broker).is_some_and(is_unmarked);
         self.metadata_offsets
             .insert(broker, Offset(heartbeat.current_metadata_offset));
         // A broker also requests fencing while it starts up. A starting broker is already fenced, so its request does not
@@ -213,6 +220,13 @@ impl BrokerSessions {
         } else {
             self.avoided_brokers.remove(&broker);
         }
+    }
+
+    /// Returns whether a combined node of Klamm 0.5.0 could succeed this controller. It would ignore a withdrawn consent.
+    pub(crate) fn may_have_successor_that_ignores_consent(&self, cluster: &ClusterImage) -> bool {
+        let mut previous = self.sessions.iter().filter(|(_, session)| session.is_previous_release);
+        cluster.broker(self.own_id).is_some()
+            && previous.any(|((broker, epoch), _)| unfenced(cluster, *broker, *epoch).is_some())
     }
 
     /// Applies a node's connectivity change to the session of its current broker incarnation, if it has one.

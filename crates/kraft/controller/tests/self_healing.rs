@@ -3,7 +3,10 @@
 
 use klamm_controller::Connectivity;
 use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
-use klamm_protocol::private_tags::{STALLED_DISK_TAG, STAY_DEMOTED_TAG, WITHDRAWAL_TAG};
+use klamm_protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
+use klamm_protocol::private_tags::{
+    CONSENT_TAG, SESSION_TIMEOUT_TAG, STALLED_DISK_TAG, STAY_DEMOTED_TAG, WITHDRAWAL_TAG,
+};
 
 use crate::cluster::{Cluster, directory};
 use crate::connections::{advance, is_fenced, report_connectivity};
@@ -57,6 +60,33 @@ fn withdraw_consent(cluster: &mut Cluster, broker: i32) -> Vec<String> {
         ..cluster.heartbeat_request(broker)
     };
     cluster.request(request).0
+}
+
+#[test]
+fn no_withdrawal_is_confirmed_while_a_combined_node_of_the_previous_release_is_active() {
+    let mut cluster = start(&[1, 2, 3], "");
+    let send = |cluster: &mut Cluster, broker, tags: &[u32]| {
+        let request = BrokerHeartbeatRequest {
+            unknown_tagged_fields: tags.iter().map(|tag| (*tag, Default::default())).collect(),
+            ..cluster.heartbeat_request(broker)
+        };
+        let response: BrokerHeartbeatResponse = cluster.request_response(request);
+        Vec::from_iter(response.unknown_tagged_fields.iter().map(|(tag, _)| *tag))
+    };
+    let mut upgraded = crate::cluster::registration(4, 1);
+    upgraded.incarnation_id = klamm_metadata::incarnation_id(upgraded.incarnation_id, "");
+    cluster.request(upgraded);
+    let withdraw = |cluster: &mut Cluster| send(cluster, 4, &[SESSION_TIMEOUT_TAG, WITHDRAWAL_TAG]);
+    let confirmed = [SESSION_TIMEOUT_TAG, CONSENT_TAG, WITHDRAWAL_TAG];
+    // Broker 3 is Kafka, and then Klamm 0.5.0.
+    send(&mut cluster, 3, &[]);
+    withdraw(&mut cluster);
+    assert_eq!(withdraw(&mut cluster), confirmed);
+    send(&mut cluster, 3, &[SESSION_TIMEOUT_TAG]);
+    assert_eq!(withdraw(&mut cluster), [SESSION_TIMEOUT_TAG]);
+    run(&mut cluster, 10_000, &[1, 2, 4]);
+    assert!(is_fenced(&cluster, 3));
+    assert_eq!(withdraw(&mut cluster), confirmed);
 }
 
 #[test]

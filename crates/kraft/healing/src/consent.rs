@@ -40,7 +40,7 @@ pub enum ConsentResponse {
     Honored,
     /// The record at this offset confirms a withdrawal.
     Confirmed(Offset),
-    /// The controller runs Klamm 0.5.0, and replaces any silent broker early.
+    /// The controller or a possible successor runs Klamm 0.5.0, which replaces any silent broker early.
     Ignored,
 }
 
