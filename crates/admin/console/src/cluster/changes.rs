@@ -35,7 +35,7 @@ pub struct ChangeLog {
 pub(crate) struct Change {
     /// When the controller wrote the change, in milliseconds since the Unix epoch.
     pub(crate) at: i64,
-    /// The resource type. This field, `name` and `activity` use the same values as audit events.
+    /// The resource type. This field, `name` and `activity` use the same values as [`RecentChange`].
     pub(crate) kind: &'static str,
     pub(crate) name: String,
     activity: &'static str,
@@ -321,7 +321,7 @@ impl ChangeCollector<'_> {
                 .for_each(|(count, applies)| *count += usize::from(applies));
             is_requested |= is_moved && (after.is_reassigning() || is_cancelled || !before.is_reassigning());
             if kinds[1] && (!before.has_leader() || after.isr.contains(&before.leader)) {
-                activity = "Update";
+                activity = RecentChange::ELECTION;
             }
             is_one_topic &= first.get_or_insert(change.topic).id == change.topic.id;
         }
@@ -549,6 +549,32 @@ mod tests {
             "alice: num.io.threads = 4.",
         ];
         assert_eq!(descriptions.collect::<Vec<_>>(), expected);
+    }
+
+    #[test]
+    fn a_leader_change_is_credited_only_to_a_request_for_an_election() {
+        let topic_id = klamm_types::Uuid::from_u64_pair(1, 1);
+        let mut image = MetadataImage::default();
+        image.features.metadata_version = Some(klamm_metadata::MetadataVersion::LATEST_PRODUCTION);
+        let mut delta = MetadataDelta::new(image);
+        delta.replay(&metadata_records::topic("t", topic_id)).unwrap();
+        delta
+            .replay(&metadata_records::unreplicated_partition(topic_id, 0))
+            .unwrap();
+        let mut delta = MetadataDelta::new(delta.into_image());
+        delta
+            .replay(&metadata_records::leader_and_isr(topic_id, 0, 2, &[1, 2]))
+            .unwrap();
+        for (activity, expected) in [("Update", 0), (RecentChange::ELECTION, 1)] {
+            let requests = [RecentChange {
+                activity: activity.to_owned(),
+                kind: TOPIC.to_owned(),
+                name: "t".to_owned(),
+                ..RecentChange::default()
+            }];
+            let changes = with_requesters(changes_of(&delta, 0, CHANGES_MAX, &|_| true), &requests);
+            assert_eq!(changes[0].1.len(), expected, "{activity}");
+        }
     }
 
     #[test]

@@ -39,13 +39,18 @@ pub struct Rates {
 pub struct RecentChange {
     /// The time of the response, as Unix time in milliseconds.
     pub at: i64,
-    /// `Create`, `Update` or `Delete`. This field, `kind` and `name` have the same values as in audit events.
+    /// `Create`, `Update`, `Delete` or [`Self::ELECTION`]. Otherwise this field, `kind` and `name` have the same values as in audit events.
     pub activity: String,
     pub kind: String,
     pub name: String,
     pub principal: String,
     pub client_id: String,
     pub address: String,
+}
+
+impl RecentChange {
+    /// An election has its own activity, because the controller also changes leaders without a request.
+    pub const ELECTION: &str = "Elect";
 }
 
 impl std::ops::AddAssign for Rates {

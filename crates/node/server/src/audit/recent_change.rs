@@ -10,7 +10,10 @@ pub(super) fn describe_change(at: Timestamp, requester: &Requester<'_>, change: 
     let truncate = |text: &str| text[..text.floor_char_boundary(NAME_BYTES_MAX)].to_owned();
     RecentChange {
         at: at.0,
-        activity: format!("{:?}", change.activity),
+        activity: match change.details.get("election") {
+            Some(_) => RecentChange::ELECTION.to_owned(),
+            None => format!("{:?}", change.activity),
+        },
         kind: change.kind.to_owned(),
         name: truncate(&change.name),
         principal: truncate(requester.principal.unwrap_or_default()),
