@@ -281,10 +281,14 @@ pub(crate) const CASES: &[Case] = &[
     klamm("disk-faults", &[FranzGo], replication::disk_faults),
     klamm("slow-rolls", &[], replication::slow_rolls),
     klamm("gray-failures", &[Tool::Nftables], experiments::gray_failures),
-    klamm("history-klamm", &[Tool::Nftables, JavaClients], experiments::history),
+    klamm(
+        "history-klamm",
+        &[Tool::Nftables, Tool::Wirefilter, JavaClients],
+        experiments::history,
+    ),
     klamm(
         "history-mixed",
-        &[Tool::Nftables, JavaClients],
+        &[Tool::Nftables, Tool::Wirefilter, JavaClients],
         experiments::mixed_history,
     ),
     klamm(

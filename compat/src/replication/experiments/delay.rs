@@ -18,6 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(super) struct DelayedLink {
     directions: [(i32, i32); 2],
+    taps: [String; 2],
     /// The filter and the hub. Each removes its tap device when it exits.
     _processes: [Process; 2],
     _sockets: TempDir,
@@ -29,26 +30,31 @@ impl DelayedLink {
         let sockets = tempfile::tempdir()?;
         let socket = sockets.path().join("hub").display().to_string();
         let directions = [(one, other), (other, one)];
-        let taps = directions.map(|(from, to)| format!("tap{from}to{to}"));
+        let delay_ms = delay.as_millis().to_string();
+        let taps = directions.map(|(from, to)| format!("tap{from}to{to}-{delay_ms}"));
         let exists = |tap: &str| network.run(TEST, &format!("ip link show {tap}")).is_ok();
         let hub = start("vde_switch", &["--hub", "--tap", &taps[0], "--sock", &socket], || {
             sockets.path().join("hub/ctl").exists() && exists(&taps[0])
         })?;
         let plugs = format!("{socket}:tap://{}", taps[1]);
-        let delay_ms = delay.as_millis().to_string();
         let filter = start("wirefilter", &["-v", &plugs, "-d", &delay_ms], || exists(&taps[1]))?;
         for ((from, _), tap) in directions.into_iter().zip(&taps) {
             network.run(TEST, &format!("ip link set {tap} netns {}", network.process(from)))?;
             network.run(from, &format!("ip link set {tap} up"))?;
         }
-        for ((from, to), tap) in directions.into_iter().zip(&taps) {
-            network.route(from, to, tap)?;
-        }
-        Ok(Self {
+        let link = Self {
             directions,
+            taps,
             _processes: [filter, hub],
             _sockets: sockets,
-        })
+        };
+        link.take_routes(network)?;
+        Ok(link)
+    }
+
+    pub(super) fn take_routes(&self, network: &Namespaces) -> Result<()> {
+        let mut routes = self.directions.into_iter().zip(&self.taps);
+        routes.try_for_each(|((from, to), tap)| network.route(from, to, tap))
     }
 
     /// Moves the routes back to the veth link.

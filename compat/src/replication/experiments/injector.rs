@@ -24,6 +24,7 @@ pub(super) const CONTROLLER_PORT: u16 = 9093;
 pub(super) const TOPIC: &str = "experiment";
 pub(super) const REPLICAS: [[i32; 3]; 3] = [[1, 2, 3], [2, 3, 1], [3, 1, 2]];
 const FLAP_INTERVAL: Duration = Duration::from_secs(3);
+const ZONES_ONE_WAY_DELAY: Duration = Duration::from_millis(1);
 /// The delay of a slow network in each direction.
 const SLOW_NETWORK_DELAY: Duration = Duration::from_millis(50);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -40,6 +41,7 @@ const DEFAULT_SETTINGS: [(&str, &str); 4] = [
 pub(super) struct Injector {
     pub(super) cluster: ReplicatedCluster,
     name_server: NameServer,
+    zone_links: Vec<DelayedLink>,
     pub(super) network: Namespaces,
     fault_count: u32,
 }
@@ -93,9 +95,16 @@ impl Injector {
         Ok(Self {
             cluster,
             name_server,
+            zone_links: Vec::new(),
             network,
             fault_count: 0,
         })
+    }
+
+    /// Adds the round trip between availability zones to all links, so that a producer has several requests in flight.
+    pub(super) fn spread_across_zones(&mut self) -> Result<()> {
+        self.zone_links = delay_all_links(&self.network, ZONES_ONE_WAY_DELAY)?;
+        Ok(())
     }
 
     /// Returns the active controller if the fault is defined for it, and otherwise the two other nodes.
@@ -176,6 +185,9 @@ impl Injector {
         active.load.stop()?;
         for link in active.delayed_links {
             link.remove(&self.network)?;
+        }
+        for link in &self.zone_links {
+            link.take_routes(&self.network)?;
         }
         self.name_server.set_slow(false);
         self.set_firewall(&[])?;

@@ -26,7 +26,6 @@ use self::injection::Injection;
 use self::matrix::{CELLS, Cell, Hiccup, Layout, SHORT_CELLS};
 use self::outcome::{Copies, Location, Outcome};
 use self::producers::{Delivery, FAST_LOAD, Producers, Record, STEADY_LOAD};
-use super::delay::delay_all_links;
 use super::injector::{Injector, NODES, preferred_replicas};
 use super::{Experiment, bulk_load, partition_changes, spawn_with, value_name};
 use crate::case::CaseContext;
@@ -38,7 +37,6 @@ use crate::{Options, topic};
 /// The time with steady load before and after the fault.
 const LOAD_BEFORE: Duration = Duration::from_secs(2);
 const LOAD_AFTER: Duration = Duration::from_secs(3);
-const ZONES_ONE_WAY_DELAY: Duration = Duration::from_millis(1);
 /// The time after which a missing record counts as lost, if no other record has arrived in the meantime.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
 
@@ -108,8 +106,9 @@ pub(super) fn run_cells(
         node.klamm_binary = previous_klamm::binary();
         node.start()?;
     }
-    let delay = || delay_all_links(&injector.network, ZONES_ONE_WAY_DELAY);
-    let _links = layout.has_zones().then(delay).transpose()?;
+    if layout.has_zones() {
+        injector.spread_across_zones()?;
+    }
     let mut violations = Vec::new();
     for cell in cells {
         let start = Instant::now();

@@ -64,6 +64,7 @@ pub(super) fn check(directory: &Path, third: Implementation, schedule: &Schedule
     let seconds = schedule.duration.as_secs();
     println!("  to repeat this schedule, add --seed {seed} --duration {seconds}");
     let mut injector = Injector::start(directory, [Klamm, Klamm, third], &PROPERTIES)?;
+    injector.spread_across_zones()?;
     let mut clients = start_clients(&injector, directory, "all", seed)?;
     let usage = run_faults(&mut injector, &mut clients, schedule)?;
     let findings = finish(injector, clients, directory)?;
