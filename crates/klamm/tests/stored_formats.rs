@@ -222,6 +222,30 @@ fn the_quorum_report_and_profile_of_format_6_are_readable() {
     assert_eq!(profile["clusterId"], "JXWzbSYURe6reWHKFYRx8g");
 }
 
+#[test]
+fn format_7_applies_its_roll_markers_and_keeps_its_promotion_id_floor_and_filter() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    let (expected, port, file) = prepare("format-7-killed", directory);
+    let api = api_at(enable_registry(&file));
+    let check = || {
+        check_node(directory, port, &expected);
+        let parts = [r#""cutover":"promotion""#, r#""sourceEndOffset":3"#, r#""problems":[]"#];
+        await_report(port, "mirror status main --json", &parts);
+    };
+    with_node(&file, check);
+    with_node(&file, || {
+        check();
+        wait_until(|| api.get("/subjects").0 == 200);
+        let next_id = api.register("second", "AVRO", r#""long""#);
+        assert_eq!(next_id, number(&expected["schema_id"]) + 1);
+        let consume = |key: u8| format!("consume promoted --group filtered --key {key} --until-end");
+        let mut other_filter = tool_command(&format!("127.0.0.1:{port}"), &consume(2));
+        assert!(failure_output(&other_filter.output().unwrap()).contains("another filter"));
+        assert_eq!(run_tool(directory, port, &consume(1)), "");
+    });
+}
+
 /// Adds a listener for the schema registry to a node's properties, and returns its port.
 fn enable_registry(file: &Path) -> u16 {
     let port = reserve_port_pair();
