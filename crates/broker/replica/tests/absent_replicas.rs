@@ -244,7 +244,12 @@ fn a_follower_of_an_uncompacted_topic_keeps_all_records_that_the_leader_has_lost
         cluster.elect(1, &[1]).await;
         cluster.restart(2, follower).await;
         time::sleep(Duration::from_secs(10)).await;
-        assert_eq!(kept_batches(&cluster.brokers[&2].host, ".committed.log"), [4, 5, 6, 7]);
+        let host = &cluster.brokers[&2].host;
+        assert_eq!(kept_batches(host, ".committed.log"), [0; 0]);
+        let segment = directory(0).join(format!("orders-0/{:020}.log", 4));
+        assert_eq!(Batches::new(&host.disk.read(&segment).unwrap()).count(), 4);
+        let mark = segment.with_file_name("reconciliation-required");
+        assert!(!host.disk.exists(&mark).unwrap());
     });
 }
 

@@ -58,6 +58,8 @@ private_tags! {
         /// A requested partition has INT64 offsets. Its response has the milliseconds for which each record has been in the log, as an
         /// INT64, and whether that is only a lower limit, as a BOOLEAN.
         WAIT_TIMES_TAG = 0x4b82;
+        /// An empty field of a requested partition. The partition's response has it too if the log is or was compacted.
+        COMPACTED_TAG = 0x4b83;
     }
     OffsetCommit {
         /// AlterShareGroupOffsets has the same field.

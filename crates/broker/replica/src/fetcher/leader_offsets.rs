@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use klamm_client::{Connection, requests};
 use klamm_log::RemoteState;
+use klamm_protocol::UnknownTaggedFields;
 use klamm_protocol::messages::list_offsets_request::ListOffsetsPartition;
+use klamm_protocol::messages::list_offsets_response::ListOffsetsPartitionResponse;
+use klamm_protocol::private_tags::COMPACTED_TAG;
 use klamm_types::{LeaderEpoch, NodeId, Offset};
 
 use crate::fetcher::epoch_query::EpochQuery;
@@ -51,6 +54,17 @@ impl LeaderOffsets<'_> {
         }
         let (epoch, end) = self.end_of_epoch(position.last_epoch).await?;
         Some(epoch < position.last_epoch || end < position.offset)
+    }
+
+    /// Returns whether the leader reports that its log is or was compacted. Kafka reports nothing.
+    pub(super) async fn reports_compaction(&self) -> Option<bool> {
+        let response = self.query(LATEST, vec![(COMPACTED_TAG, Default::default())]).await?;
+        Some(
+            response
+                .unknown_tagged_fields
+                .iter()
+                .any(|(tag, _)| *tag == COMPACTED_TAG),
+        )
     }
 
     /// Returns the state at which the follower restarts, or `None` while it is being downloaded.
@@ -100,16 +114,21 @@ impl LeaderOffsets<'_> {
     }
 
     async fn list(&self, timestamp: i64) -> Option<(Offset, LeaderEpoch)> {
+        let response = self.query(timestamp, UnknownTaggedFields::new()).await?;
+        Some((Offset(response.offset), LeaderEpoch(response.leader_epoch)))
+    }
+
+    async fn query(&self, timestamp: i64, fields: UnknownTaggedFields) -> Option<ListOffsetsPartitionResponse> {
         let name = self.partition.name();
         let query = ListOffsetsPartition {
             current_leader_epoch: self.leader_epoch.0,
+            unknown_tagged_fields: fields,
             ..requests::offset_query(name.partition.0, timestamp)
         };
         let request = requests::list_offsets(self.node_id.0, &name.topic, vec![query]);
-        let response = self.connection?.send(&request).await.ok()?;
-        let response = response.topics.first()?.partitions.first()?;
-        let found = (Offset(response.offset), LeaderEpoch(response.leader_epoch));
-        (response.error_code == 0 && response.offset >= 0).then_some(found)
+        let mut response = self.connection?.send(&request).await.ok()?;
+        let response = response.topics.pop()?.partitions.pop()?;
+        (response.error_code == 0 && response.offset >= 0).then_some(response)
     }
 
     /// Returns the largest epoch up to `epoch`, and its end offset.

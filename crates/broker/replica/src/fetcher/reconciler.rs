@@ -140,24 +140,27 @@ impl<'a> Attempt<'a> {
         result
     }
 
-    /// Returns the committed offsets on the leader's disk. Fails if the follower must truncate its log first.
-    async fn query_committed_offsets(&mut self, position: FetchPosition) -> Result<Range<Offset>, AttemptError> {
-        let offsets = LeaderOffsets {
+    fn leader_offsets(&self) -> LeaderOffsets<'_> {
+        LeaderOffsets {
             connection: Some(&self.connection),
             node_id: self.fetchers.context.node_id,
             partition: self.partition,
             leader_epoch: self.leader_epoch,
-        };
-        let unknown = || AttemptError::Leader("the leader does not report its offsets".to_owned());
-        if offsets.diverges_from(position).await.ok_or_else(unknown)? {
+        }
+    }
+
+    /// Returns the committed offsets on the leader's disk. Fails if the follower must truncate its log first.
+    async fn query_committed_offsets(&mut self, position: FetchPosition) -> Result<Range<Offset>, AttemptError> {
+        let offsets = self.leader_offsets();
+        if offsets.diverges_from(position).await.ok_or_else(unknown_offsets)? {
             // The leader does not count a fetch that diverges.
             self.partition
                 .allow_fetches_below(self.leader, position, position.offset + 1);
             return Err(AttemptError::Outdated);
         }
-        let start = offsets.local_start().await.ok_or_else(unknown)?;
+        let start = offsets.local_start().await.ok_or_else(unknown_offsets)?;
         // A new leader's high watermark can be too low, but a follower must also reach the start of its epoch.
-        self.committed = offsets.epoch_start().await.ok_or_else(unknown)?.max(start);
+        self.committed = offsets.epoch_start().await.ok_or_else(unknown_offsets)?.max(start);
         if start <= position.offset {
             self.fetch(start, 1).await?;
         }
@@ -165,6 +168,11 @@ impl<'a> Attempt<'a> {
     }
 
     async fn compare(&mut self, pass: &Arc<Mutex<Reconciliation>>) -> Result<(), AttemptError> {
+        let is_reported = self.leader_offsets().reports_compaction().await;
+        if !is_reported.ok_or_else(unknown_offsets)? && !self.partition.was_compacted() {
+            // The leader has lost a segment, and this replica may have the only copy of its records.
+            pass.lock().skip_comparison();
+        }
         let clock = self.fetchers.context.io.clock.clone();
         let mut caught_up_at = clock.monotonic();
         loop {
@@ -370,6 +378,10 @@ impl<'a> Attempt<'a> {
             None => Err(AttemptError::Outdated),
         }
     }
+}
+
+fn unknown_offsets() -> AttemptError {
+    AttemptError::Leader("the leader does not report its offsets".to_owned())
 }
 
 fn key(partition: &Partition) -> (Uuid, PartitionId) {

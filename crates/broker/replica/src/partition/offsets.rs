@@ -128,6 +128,11 @@ impl Partition {
         Ok(state.log()?.end_offset_for_epoch(epoch))
     }
 
+    /// See [`klamm_log::LogSnapshot::was_compacted`].
+    pub fn was_compacted(&self) -> bool {
+        self.inspect(klamm_log::LogSnapshot::was_compacted) == Some(true)
+    }
+
     /// Summarizes the log for an election. Returns `None` unless the log is online and in `current_epoch`, and no truncation is
     /// running.
     pub fn summarize_log(&self, current_epoch: LeaderEpoch) -> Option<LogSummary> {

@@ -19,6 +19,7 @@ use klamm_protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderEp
 use klamm_protocol::messages::offset_for_leader_epoch_response::{
     self, OffsetForLeaderEpochResponse, OffsetForLeaderTopicResult,
 };
+use klamm_protocol::private_tags::COMPACTED_TAG;
 use klamm_protocol::{ApiKey, Decoder, Encoder, Message, Records};
 use klamm_replica::{
     Events, Isolation, OffsetQuery, Partition, PartitionError, Read, ReadBudget, ReadFrom, ReadRequest, ReplicaFetch,
@@ -285,6 +286,7 @@ fn list_offsets(manager: &ReplicaManager, request: &ListOffsetsRequest) -> ListO
     let partition_response = ListOffsetsPartitionResponse {
         partition_index: requested.partition_index,
         offset: listed.ok().flatten().map_or(-1, |listed| listed.offset.0),
+        unknown_tagged_fields: Vec::from_iter(partition.was_compacted().then(|| (COMPACTED_TAG, Default::default()))),
         ..ListOffsetsPartitionResponse::default()
     };
     ListOffsetsResponse {

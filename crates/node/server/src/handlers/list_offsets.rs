@@ -23,7 +23,7 @@ use klamm_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListO
 use klamm_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse,
 };
-use klamm_protocol::private_tags::{LOG_SUMMARY_TAG, WAIT_TIMES_TAG};
+use klamm_protocol::private_tags::{COMPACTED_TAG, LOG_SUMMARY_TAG, WAIT_TIMES_TAG};
 use klamm_protocol::{Encoder, UnknownTaggedFields};
 use klamm_replica::{Arrivals, Isolation, OffsetQuery, Partition, PartitionError, ReadFrom, TieredReplica};
 use klamm_types::{ErrorCode, LeaderEpoch, Offset, PartitionId, Timestamp};
@@ -128,6 +128,9 @@ fn list(session: &Session<'_>, request: &ListOffsetsRequest) -> (ListOffsetsResp
                     let waits = encode_wait_times(offsets, &replica.0, session.broker.io.clock.wall());
                     unknown_tagged_fields.push((WAIT_TIMES_TAG, waits.into()));
                 }
+                if has_field(partition, COMPACTED_TAG) && replica.0.was_compacted() {
+                    unknown_tagged_fields.push((COMPACTED_TAG, Default::default()));
+                }
                 if reads_records(partition.timestamp) && replica.has_remote_records() {
                     searches.push(RemoteSearch {
                         slot: (topic_index, index),
@@ -188,11 +191,12 @@ fn encode_wait_times(offsets: &[[u8; 8]], replica: &Partition, now: Timestamp) -
 /// The maximum number of offsets per partition that get a wait time. Each can cost a read.
 const WAIT_TIMES_MAX: usize = 20_000;
 
+fn has_field(requested: &ListOffsetsPartition, wanted: u32) -> bool {
+    requested.unknown_tagged_fields.iter().any(|(tag, _)| *tag == wanted)
+}
+
 fn requested_summary(requested: &ListOffsetsPartition, replica: &Partition) -> UnknownTaggedFields {
-    if requested
-        .unknown_tagged_fields
-        .iter()
-        .any(|(tag, _)| *tag == LOG_SUMMARY_TAG)
+    if has_field(requested, LOG_SUMMARY_TAG)
         && let Some(summary) = replica.summarize_log(LeaderEpoch(requested.current_leader_epoch))
     {
         let mut field = Encoder::new();

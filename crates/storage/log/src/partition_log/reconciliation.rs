@@ -96,6 +96,11 @@ impl Reconciliation {
         CompactionGaps::of(log) == self.gaps && log.segments.truncations() == self.truncations
     }
 
+    /// Keeps all records, because the gaps are not from compaction. Call it before the first [`Self::advance`].
+    pub fn skip_comparison(&mut self) {
+        self.segments.clear();
+    }
+
     pub fn removed_records(&self) -> u64 {
         self.removed_records
     }

@@ -131,6 +131,11 @@ impl LogSnapshot {
         &self.config
     }
 
+    /// Returns whether this replica's policy or its cleaner's progress shows a compaction.
+    pub fn was_compacted(&self) -> bool {
+        self.config.is_compact || self.status.cleaned_to > Some(Offset::ZERO)
+    }
+
     pub fn segments(&self) -> &LogSegments {
         &self.segments
     }
