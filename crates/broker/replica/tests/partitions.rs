@@ -186,11 +186,13 @@ fn an_epoch_bump_of_the_same_leader_does_not_fail_waiting_writes() {
         assert_eq!(partition.high_watermark_under(LeaderEpoch(0)).unwrap(), Offset(0));
         broker.set_leader(0, NODE.0, &[NODE.0]).await;
         assert_eq!(partition.commit_of(Offset(0), LeaderEpoch(0)), Commit::Done);
+        broker.set_leader(0, -2, &[NODE.0, OTHER_NODE]).await;
+        broker.append("orders", 0, &["b"]).unwrap();
         // This broker becomes the leader again, but the log may have been truncated while another broker was the leader.
         broker.set_leader(0, OTHER_NODE, &[NODE.0, OTHER_NODE]).await;
         broker.set_leader(0, NODE.0, &[NODE.0]).await;
         let lost = Commit::Lost(ErrorCode::NOT_LEADER_OR_FOLLOWER);
-        assert_eq!(partition.commit_of(Offset(0), LeaderEpoch(2)), lost);
+        assert_eq!(partition.commit_of(Offset(1), LeaderEpoch(2)), lost);
         assert!(partition.high_watermark_under(LeaderEpoch(2)).is_err());
     });
 }
