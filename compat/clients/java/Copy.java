@@ -4,6 +4,7 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.TreeMap;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
@@ -55,9 +56,8 @@ final class Copy {
         }
         int written = 0;
         do {
-            copy.fill(written, written + records);
+            copy.awaitOffsets(copy.fill(written, written + records));
             written += records;
-            copy.awaitOffsets(written);
         } while (repeats && System.in.available() == 0);
         copy.isDone = true;
         for (Thread thread : threads) {
@@ -74,17 +74,21 @@ final class Copy {
         return name + "-output";
     }
 
-    private void fill(int from, int to) {
+    /** Returns the offset after the last record of each partition. The markers of earlier transactions have offsets too. */
+    private Map<TopicPartition, Long> fill(int from, int to) {
+        Map<TopicPartition, Long> ends = new ConcurrentHashMap<>();
         try (KafkaProducer<String, String> producer = clients.producer(name + "-input")) {
             producer.initTransactions();
             producer.beginTransaction();
             for (int i = from; i < to; i++) {
                 for (int partition = 0; partition < PARTITIONS; partition++) {
-                    producer.send(new ProducerRecord<>(input(), partition, null, Integer.toString(i)));
+                    producer.send(new ProducerRecord<>(input(), partition, null, Integer.toString(i)), (stored, error) ->
+                        ends.merge(new TopicPartition(stored.topic(), stored.partition()), stored.offset() + 1, Math::max));
                 }
             }
             producer.commitTransaction();
         }
+        return ends;
     }
 
     /** An instance of the service; after an error it starts anew, under its old transactional id. */
@@ -136,13 +140,12 @@ final class Copy {
             consumer.seek(partition, offset == null ? 0 : offset.offset()));
     }
 
-    private void awaitOffsets(int records) throws Exception {
+    private void awaitOffsets(Map<TopicPartition, Long> ends) throws Exception {
         try (Admin admin = clients.admin()) {
-            long copied = 0;
-            while (copied < (long) records * PARTITIONS) {
+            while (!ends.isEmpty()) {
                 Thread.sleep(50);
-                copied = admin.listConsumerGroupOffsets(name).partitionsToOffsetAndMetadata().get().values().stream()
-                    .mapToLong(OffsetAndMetadata::offset).sum();
+                admin.listConsumerGroupOffsets(name).partitionsToOffsetAndMetadata().get()
+                    .forEach((partition, committed) -> ends.remove(partition, committed.offset()));
             }
         }
     }
