@@ -41,16 +41,7 @@ use crate::progress::Progress;
 use crate::workloads::external::ExternalCluster;
 use crate::workloads::{Bench, gray_failures};
 
-const HEADLINE_WORKLOADS: [&str; 8] = [
-    "start",
-    "produce",
-    "fetch",
-    "e2e",
-    "steady",
-    "open-messaging",
-    "replication-cost",
-    "zones",
-];
+const HEADLINE_WORKLOADS: [&str; 3] = ["start", "replicas", "zones"];
 
 #[derive(Parser)]
 #[command(
@@ -64,7 +55,7 @@ struct Arguments {
     /// Run only these workloads
     #[arg(long, value_delimiter = ',', value_name = "NAMES", value_parser = clap::builder::PossibleValuesParser::new(WORKLOADS))]
     only: Vec<String>,
-    /// Run only the workloads of the README's table and of replication, without repeats for steal time
+    /// Run only the workloads of the README's table, without repeats for steal time
     #[arg(long, conflicts_with_all = ["only", "render", "bootstrap_server"])]
     headline: bool,
     /// Measure only these faults in the `gray-failures` workload

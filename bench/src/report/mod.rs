@@ -95,7 +95,7 @@ fn save(runs: &[StoredRun]) -> Result<()> {
 
 /// Returns the path and the new contents of each file that shows results.
 fn render_documents(runs: &[StoredRun]) -> Result<Vec<(&'static str, String)>> {
-    let headlines = summary::format_comparison("one node", summary::README_HEADLINES, runs);
+    let headlines = summary::format_comparison("measurement", summary::README_HEADLINES, runs);
     let mut documents = vec![
         (PAGE, render_page(runs)?),
         (SUMMARY_PAGE, render_summary(runs)?),

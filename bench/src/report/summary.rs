@@ -42,11 +42,12 @@ macro_rules! headlines {
 }
 
 pub(super) const README_HEADLINES: &[Headline] = headlines! {
-    "produce" MB_s "produce throughput, 64 KiB batches" "MB/s";
-    "fetch" MB_s "fetch throughput from the page cache" "MB/s";
-    "e2e" p99_ms "end-to-end p99 latency at 1,000 records/s" "ms";
-    "start" idle_rss_mib "resident memory when idle" "MiB";
-    "start" start_ms "startup, until the first accepted record" "ms";
+    "zones-java" rec_s "three replicas across zones: one default Java producer" "records/s";
+    "zones-librdkafka" p99_ms "across zones: p99 latency of default librdkafka at 2,000 records/s" "ms";
+    "zones-lone" p50_ms "across zones: end-to-end p50 latency of a single record" "ms";
+    "zones-steady" cores "across zones: CPU of all nodes at 2,000 records/s" "cores";
+    "start" idle_rss_mib "resident memory of an idle node" "MiB";
+    "broker-killed" gap_ms "write outage after `kill -9` of one of three brokers" "ms";
 };
 
 pub(super) const ZONE_HEADLINES: &[Headline] = headlines! {
