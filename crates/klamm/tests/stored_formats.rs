@@ -238,7 +238,7 @@ fn format_7_applies_its_roll_markers_and_keeps_its_promotion_id_floor_and_filter
         check();
         wait_until(|| api.get("/subjects").0 == 200);
         let next_id = api.register("second", "AVRO", r#""long""#);
-        assert_eq!(next_id, number(&expected["schema_id"]) + 1);
+        assert_eq!(i64::from(next_id), number(&expected["schema_id"]) + 1);
         let consume = |key: u8| format!("consume promoted --group filtered --key {key} --until-end");
         let mut other_filter = tool_command(&format!("127.0.0.1:{port}"), &consume(2));
         assert!(failure_output(&other_filter.output().unwrap()).contains("another filter"));
