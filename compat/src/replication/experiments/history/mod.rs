@@ -30,7 +30,9 @@ const HISTORY_FILE: &str = "history.txt";
 const FINISH_TIMEOUT: Duration = Duration::from_secs(900);
 /// The duration of the isolation that loses writes with `acks=1`. It exceeds the broker session timeout.
 const ISOLATION_TIME: Duration = Duration::from_secs(15);
-const PROPERTIES: [(&str, &str); 3] = [
+const PROPERTIES: [(&str, &str); 4] = [
+    // Network faults leave half-open connections. They must expire within a quarter of the run, or they look like a leak.
+    ("connections.max.idle.ms", "120000"),
     // Each lost response counts as a delivery, and a record that reaches the limit would look skipped.
     ("group.share.delivery.count.limit", "10"),
     // Make the longer faults expire members.
