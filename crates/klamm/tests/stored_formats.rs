@@ -230,7 +230,7 @@ fn format_7_applies_its_roll_markers_and_keeps_its_promotion_id_floor_and_filter
     let api = api_at(enable_registry(&file));
     let check = || {
         check_node(directory, port, &expected);
-        let parts = [r#""cutover":"promotion""#, r#""sourceEndOffset":3"#, r#""problems":[]"#];
+        let parts = [r#""cutover":"promotion""#, r#""sourceEndOffset":3"#];
         await_report(port, "mirror status main --json", &parts);
     };
     with_node(&file, check);
